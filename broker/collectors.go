@@ -81,7 +81,7 @@ func (b *Broker) collectProcess(s metric.Scrape) {
 	s.Flag("queen_file_buffer_db_healthy", "1 while the database serves reads and writes.", fault == dbfault.None)
 	s.Flag("queengate_broker_database_away", "1 while the database is unreachable or refuses writes.", fault != dbfault.None)
 	for f, cause := range dbfault.Labels {
-		s.Flag("queengate_broker_database_fault", "1 for the cause of queengate_broker_database_away: disk_full, read_only, no_connections, standby_stalled or unavailable.", f == fault, "cause", cause)
+		s.Flag("queengate_broker_database_fault", "1 for the cause of queengate_broker_database_away: disk_full, read_only, no_connections, standby_stalled, login_refused or unavailable.", f == fault, "cause", cause)
 	}
 	s.Gauge("queengate_broker_database_timeline", "Last observed PostgreSQL timeline; 0 before the first.", float64(incarnation.Timeline))
 	s.Gauge("queengate_broker_database_lives", "Database incarnations seen; rises with each failover or restart.", float64(incarnation.Life))

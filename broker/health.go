@@ -52,7 +52,7 @@ func (b *Broker) explainOutage(h *fasthttp.ResponseHeader, e *wire.Error) *wire.
 	if e.Code != wire.DatabaseUnavailable {
 		return e
 	}
-	named, cause := *e, string(b.outageCause())
+	named, cause := *e, string(b.outageCause().Public())
 	named.Detail = strings.Replace(e.Text(), string(dbfault.Unavailable), cause, 1)
 	h.Set(wire.HeaderDegradedReason, cause)
 	return &named
@@ -82,7 +82,7 @@ func (b *Broker) health(x *httpapi.Exchange) error {
 	x.Reply(status, func(dst []byte) []byte {
 		dst = append(dst, `{"status":"`+state+`","database":"`+database+`","engine":"postgres","version":`...)
 		dst = wire.AppendString(dst, b.cfg.Version)
-		if fault := b.databaseFault(); fault != dbfault.None {
+		if fault := b.databaseFault().Public(); fault != dbfault.None {
 			dst = wire.AppendString(append(dst, `,"problem":`...), string(fault))
 		}
 		return append(dst, '}')
@@ -114,7 +114,7 @@ func (b *Broker) livez(x *httpapi.Exchange) error {
 func (b *Broker) readyz(x *httpapi.Exchange) error {
 	draining := b.draining.Load()
 	ready := !draining && b.dbHealth.Check(dbhealth.ReadyMaxAge) == nil
-	if fault := b.databaseFault(); fault != dbfault.None {
+	if fault := b.databaseFault().Public(); fault != dbfault.None {
 		x.Ctx.Response.Header.Set(wire.HeaderDegradedReason, string(fault))
 	}
 	status := fasthttp.StatusOK

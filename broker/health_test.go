@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
@@ -80,5 +81,24 @@ func TestBusyPoolIsNoOutage(t *testing.T) {
 	w.do("GET", "/readyz", "").want(t, 200)
 	if problem, inService := w.b.DatabaseProblem(); problem != "" || !inService {
 		t.Errorf("problem %q, in service %v", problem, inService)
+	}
+}
+
+func TestARefusedLoginIsAnOutageThatOnlyOperatorsCanName(t *testing.T) {
+	t.Parallel()
+	w, server, _ := beside(t, 4, func(s *store.Store) Deps { return Deps{Store: s} })
+	w.one("q", "1")
+	running := w.pop("q?wait=true&timeout=20000")
+	server.Exec(`ALTER ROLE postgres NOLOGIN; COMMIT;
+		SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = 'postgres' AND pid <> pg_backend_pid()`)
+	testkit.Eventually(t, testkit.Patience, "the cause", func() bool {
+		problem, _ := w.b.DatabaseProblem()
+		return problem == string(dbfault.LoginRefused) && !w.b.dbHealth.Available()
+	})
+	w.buffered(items(item("q", "p", "2")))
+	for _, a := range []answer{w.do("POST", "/api/v1/lease/"+running.LeaseID+"/extend", "{}"), w.do("GET", "/health", ""), w.do("GET", "/readyz", "")} {
+		if text := fmt.Sprint(a.header, a.body); a.status != 503 || !strings.Contains(text, string(dbfault.Unavailable)) || strings.Contains(text, "login") {
+			t.Errorf("got %d %s, want an outage without details", a.status, text)
+		}
 	}
 }

@@ -184,11 +184,11 @@ func (p *popCall) degradedReason() string {
 	case !p.req.Wait || p.ackResult != nil:
 		return ""
 	case httpapi.DBUnavailable(err):
-		return string(p.b.outageCause())
+		return string(p.b.outageCause().Public())
 	case err != nil && !errors.Is(err, httpapi.ErrResponseBudget):
 		return wire.BrokerOverloaded.Text()
 	}
-	return string(p.b.databaseFault())
+	return string(p.b.databaseFault().Public())
 }
 
 // reply responds with the JSON that pop appends, about size bytes, after the ack's result if there is one. With a result,

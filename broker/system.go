@@ -57,7 +57,7 @@ func (b *Broker) metricsJSON(x *httpapi.Exchange) error {
 // statusBuffers responds with the state of this broker's outage spool.
 func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
 	_ = b.dbHealth.Check(dbhealth.HealthMaxAge) // Check updates the state
-	fault := b.databaseFault()
+	fault := b.databaseFault().Public()
 	return x.JSON(struct {
 		Pending   int           `json:"pending"`
 		Failed    int           `json:"failed"`

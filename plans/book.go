@@ -60,6 +60,7 @@ type Book struct {
 	current     atomic.Pointer[Snapshot]
 	synced      atomic.Int64  // Unix nanoseconds of the last successful refresh
 	unavailable atomic.Bool   // the last refresh failed, which has been logged
+	fault       atomic.Value  // the dbfault.Fault of the last refresh
 	catchUpC    chan struct{} // capacity 1: CatchUp wants a refresh
 
 	refreshedMu sync.Mutex    // guards refreshed
@@ -243,6 +244,7 @@ func (b *Book) syncOnce(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	err := b.refresh(bounded)
+	b.fault.Store(pg.FaultOf(err))
 	switch {
 	case ctx.Err() != nil:
 		return

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/queengate/queengate/internal/dbfault"
 )
 
 var (
@@ -54,14 +56,18 @@ func (b *Book) Collect(out chan<- prometheus.Metric) {
 // is not an error, because known clusters are still served; an expired cache is. It never blocks.
 func (b *Book) Health(context.Context) (fact string, err error) {
 	synced := b.Synced()
+	since := synced.UTC().Format(time.RFC3339)
+	if fault, _ := b.fault.Load().(dbfault.Fault); fault != dbfault.None {
+		since += " (" + string(fault) + ")"
+	}
 	switch left := b.timeLeft(); {
 	case synced.IsZero():
 		return "", errors.New("the control database has not been read")
 	case !b.unavailable.Load():
 		return "read", nil
 	case left <= 0:
-		return "", fmt.Errorf("control database unavailable since %s: cached plans and keys expired", synced.UTC().Format(time.RFC3339))
+		return "", fmt.Errorf("control database unavailable since %s: cached plans and keys expired", since)
 	default:
-		return fmt.Sprintf("unavailable since %s: known clusters are served for another %v", synced.UTC().Format(time.RFC3339), left.Round(time.Second)), nil
+		return fmt.Sprintf("unavailable since %s: known clusters are served for another %v", since, left.Round(time.Second)), nil
 	}
 }

@@ -59,7 +59,8 @@ func (s *Store) heartbeatFromPool(ctx context.Context, h *lease.Heartbeat) error
 func writeHeartbeat(ctx context.Context, h *lease.Heartbeat, conn *pgx.Conn) error {
 	write := func(c lease.HeartbeatCall) (r lease.HeartbeatResult, err error) {
 		err = conn.QueryRow(ctx, sqlHeartbeat, c.MinOutage, c.Extend, c.DiskFull).Scan(&r.Written, &r.Outage, &r.Extended, &r.Skipped)
-		return r, pg.Confirmed(conn, err)
+		_ = pg.Confirmed(conn, nil) // a heartbeat may be lost, but its warning must not fail the next commit
+		return r, err
 	}
 	err := h.Write(write)
 	if err == nil && h.Stale() { // its own wait for the standby may have been an outage

@@ -120,7 +120,7 @@ func (s *Store) Transfer(ctx context.Context, tenant uuid.UUID, in *movewire.Mes
 		}
 		return (&transferStep{tx: tx, tenant: tenant, in: in, out: out}).run(ctx)
 	})
-	if pe, ok := errors.AsType[*pgconn.PgError](err); ok {
+	if pe, ok := errors.AsType[*pgconn.PgError](err); ok && !pg.Unavailable(err) {
 		switch {
 		case pe.Code == "QG004":
 			return nil, wire.Errorf(wire.PreconditionFailed, "%s", pe.Message)

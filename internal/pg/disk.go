@@ -71,7 +71,7 @@ func (d *diskMonitor) awaitSpace(ctx context.Context) {
 		}
 		pause = diskTestInterval
 		err := d.test(ctx)
-		forbidden := atConnectionLimit(err) || errors.Is(err, errQueued) || !Unavailable(err)
+		forbidden := sessionRefused(err) || errors.Is(err, errQueued) || !Unavailable(err)
 		if (err == nil || forbidden && quiet >= untestedDiskExpiry) && d.failedAt.CompareAndSwap(failedAt, 0) {
 			d.log.Info("the database's disk is no longer full")
 			return

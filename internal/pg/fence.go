@@ -32,6 +32,7 @@ type fence struct {
 	poolers      poolers
 	lastReceived atomic.Int64 // stamp of the last byte received on any connection
 	warned       sync.Map     // messages of warnOnce
+	nextLoginLog atomic.Int64 // stamp from which a refused login is logged again
 
 	mustWrite  bool         // read-only sessions are refused
 	readOnlyAt atomic.Int64 // stamp of when an open session last found the database read-only
@@ -96,7 +97,10 @@ func (f *fence) install(pc *pgxpool.Config) {
 		if e.Code == stateReadOnly {
 			f.readOnlyAt.Store(stamp(time.Now()))
 		}
-		f.noteFault(faultOf(e))
+		if sessionOf(c) == nil {
+			f.noteLoginError(e)
+		}
+		f.noteFault(FaultOf(e))
 		return keepOpen(c, e)
 	}
 	pc.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {

@@ -208,24 +208,24 @@ func Retryable(err error) bool {
 	return false
 }
 
-// Unavailable reports that the database cannot be used: it is unreachable, starting, stopping, closed, full or read-only.
+// Unavailable reports that the database cannot be used: it is unreachable, starting, stopping, full, read-only or waiting for
+// its standby, or it refuses new sessions for any reason.
 func Unavailable(err error) bool {
 	if err == nil {
 		return false
 	}
-	if errors.Is(err, ErrUnconfirmed) || errors.Is(err, errStandbyStalled) {
+	if errors.Is(err, ErrUnconfirmed) || errors.Is(err, errStandbyStalled) || connecting(err) {
 		return true
 	}
-	var ce *pgconn.ConnectError
 	if s := State(err); s != "" {
 		switch s[:2] {
 		case "08", "53", "57", "58":
 			return s != "57014" // a statement timeout says nothing about the database
 		}
-		return s == stateReadOnly || s == "55000" && errors.As(err, &ce) // the latter is ALLOW_CONNECTIONS false
+		return s == stateReadOnly
 	}
 	var ne net.Error
-	return errors.As(err, &ce) || errors.As(err, &ne) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+	return errors.As(err, &ne) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
 		errors.Is(err, net.ErrClosed) || errors.Is(err, pgconn.ErrConnClosed) || pgconn.SafeToRetry(err)
 }
 
@@ -235,8 +235,10 @@ func Unavailable(err error) bool {
 func Away(err error) bool {
 	var certificate *tls.CertificateVerificationError
 	switch s := State(err); {
-	case errors.Is(err, ErrPooled), errors.Is(err, ErrUnsupported), errors.As(err, &certificate), strings.HasPrefix(s, "28"), s == "3D000", s == "42501":
+	case errors.Is(err, ErrPooled), errors.Is(err, ErrUnsupported), errors.As(err, &certificate):
 		return false
+	case s != "" && connecting(err):
+		return s == "55000" || Unavailable(&pgconn.PgError{Code: s}) // the former is ALLOW_CONNECTIONS false
 	}
 	return Unavailable(err)
 }
@@ -252,8 +254,7 @@ func Outcome(err error) wire.Outcome {
 	if errors.Is(err, ErrUnconfirmed) || errors.Is(err, pgconn.ErrConnClosed) {
 		return wire.OutcomeUnknown
 	}
-	var ce *pgconn.ConnectError
-	if errors.As(err, &ce) || pgconn.SafeToRetry(err) || errors.Is(err, errStandbyStalled) {
+	if connecting(err) || pgconn.SafeToRetry(err) || errors.Is(err, errStandbyStalled) {
 		return wire.OutcomeNone // nothing was sent
 	}
 	switch s := State(err); {
@@ -313,6 +314,6 @@ func Error(op string, err error) error {
 		code = wire.ClusterMoving
 	}
 	e := wire.Wrap(code, wrapped)
-	e.Outcome, e.Detail = Outcome(err), string(faultOf(err))
+	e.Outcome, e.Detail = Outcome(err), string(FaultOf(err).Public())
 	return e
 }

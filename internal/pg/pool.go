@@ -2,7 +2,6 @@ package pg
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -30,7 +30,7 @@ const (
 // because components receive the bare pool through public constructors, and wrap it separately.
 var pausedPools sync.Map
 
-// Pool is a pgxpool.Pool that waits for one of its open connections when the server is at its connection limit. The bare
+// Pool is a pgxpool.Pool that waits for one of its open connections when the server refuses a further one. The bare
 // pool fails the call instead. Safe for concurrent use.
 type Pool struct{ *pgxpool.Pool }
 
@@ -42,7 +42,7 @@ func (p Pool) Acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	var refused time.Time // first
 	for attempts := 0; ; {
 		conn, err := p.acquireInTurn(ctx)
-		if !atConnectionLimit(err) {
+		if !sessionRefused(err) {
 			return conn, err
 		}
 		if refused.IsZero() {
@@ -52,7 +52,7 @@ func (p Pool) Acquire(ctx context.Context) (*pgxpool.Conn, error) {
 			time.AfterFunc(growthPause, func() { pausedPools.Delete(p.Pool) })
 		}
 		if s := p.Stat(); s.AcquiredConns()+s.IdleConns() == 0 {
-			if attempts++; attempts == emptyPoolAttempts || !wait.Sleep(ctx, emptyPoolPause) {
+			if attempts++; attempts == emptyPoolAttempts || connectFault(err) == dbfault.LoginRefused || !wait.Sleep(ctx, emptyPoolPause) {
 				return nil, err
 			}
 		} else if time.Since(refused) > maxConnectionWait {
@@ -86,17 +86,14 @@ func (p Pool) acquireInTurn(ctx context.Context) (*pgxpool.Conn, error) {
 	}
 }
 
-// atConnectionLimit reports whether the server, the database or the role had no room for a new connection.
-func atConnectionLimit(err error) bool {
-	_, connecting := errors.AsType[*pgconn.ConnectError](err)
-	return connecting && State(err) == stateTooManyConnections
-}
+// sessionRefused reports whether the server refused a new session, for its login or for lack of room. Open sessions still work.
+func sessionRefused(err error) bool { return connectFault(err) != dbfault.None }
 
 // retryRefused repeats a call of the bare pool that got no connection, and so has sent nothing, once a connection is idle.
 func retryRefused[T any](ctx context.Context, p Pool, call func() (T, error)) (T, error) {
 	for {
 		v, err := call()
-		if !atConnectionLimit(err) {
+		if !sessionRefused(err) {
 			return v, err
 		}
 		conn, waitErr := p.Acquire(ctx)

@@ -111,3 +111,18 @@ func TestAStalledStandbyIsAnOutageBehindPgBouncer(t *testing.T) {
 	server := pgtest.NewServer(t, nil)
 	testStalledStandby(t, server, pgtest.NewPooler(t, server, "pool_mode=session").DSN())
 }
+
+func TestARefusedLoginIsAnOutageBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	server := pgtest.NewServer(t, nil)
+	server.Exec("CREATE ROLE app NOLOGIN")
+	pooler := pgtest.NewPooler(t, server, "pool_mode=session", "server_login_retry=0")
+	for _, login := range []string{" user=unknown", " dbname=missing", " user=app"} {
+		_ = wantLoginRefused(t, pooler.DSN()+login)
+	}
+	full := pgtest.NewPooler(t, server, "pool_mode=session", "max_client_conn=2")
+	full.Busy(t, 2)
+	if _, watch := openWatched(t, pg.Config{DSN: full.DSN()}); watch.Ping(t.Context()) == nil || watch.Fault() != dbfault.NoConnections {
+		t.Errorf("at max_client_conn: fault %q", watch.Fault())
+	}
+}

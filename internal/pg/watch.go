@@ -56,7 +56,7 @@ func (w *Watch) Ping(ctx context.Context) error {
 
 func (w *Watch) pingLocked(ctx context.Context) error {
 	err := w.runLocked(ctx, func(ctx context.Context, c *pgconn.PgConn) error { return c.Ping(ctx) })
-	if atConnectionLimit(err) && w.fence.hasSessions() {
+	if sessionRefused(err) && w.fence.hasSessions() {
 		return nil // the server has responded, and the pool works with the sessions that it has
 	}
 	return err

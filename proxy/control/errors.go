@@ -76,9 +76,6 @@ var constraintRules = map[string]string{
 }
 
 func (a *API) writeError(w http.ResponseWriter, r *http.Request, err error) {
-	if _, refused := errors.AsType[*pgconn.ConnectError](err); refused && !pg.Unavailable(err) {
-		err = wire.Wrap(wire.DatabaseUnavailable, err)
-	}
 	e, id := wire.AsError(pg.ControlError("control API", err)), r.Header.Get(wire.HeaderRequestID)
 	status := e.Code.Status()
 	switch {

@@ -40,7 +40,7 @@ func (db *store) do(ctx context.Context, f func(context.Context) error) error {
 	if _, refused := errors.AsType[*wire.Error](err); refused || err == nil || errors.Is(err, pgx.ErrNoRows) {
 		return err
 	}
-	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && !pg.Unavailable(err) {
 		switch e.Code {
 		case "P0002":
 			return &wire.Error{Code: wire.NotFound, Detail: e.Message}
