@@ -105,6 +105,7 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	}
 	statistics := b.statistics
 	for op, handle := range all {
+		handle := b.confirmed(handle)
 		_, concurrent := concurrentRoutes[op]
 		reusable := statistics != nil && statcache.Routes[op]
 		inTurn := func(x *httpapi.Exchange) error {

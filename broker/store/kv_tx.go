@@ -51,6 +51,7 @@ type kvTx struct {
 	index      map[kvName]int // into entries
 	lockTenant bool
 	writes     int
+	changes    bool // an operation may write or delete a key
 
 	now               time.Time
 	closed            bool
@@ -76,8 +77,13 @@ func withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCa
 	if err := tx.run(ctx, calls); err != nil {
 		return rolledBack(pg.Error("kv", err))
 	}
-	if commit, err := rest(); err != nil || !commit {
+	commit, err := rest()
+	if err != nil {
 		return rolledBack(err)
+	}
+	if !commit { // a duplicate or an unmet condition may confirm an earlier attempt
+		_, err = conn.Exec(ctx, "ROLLBACK; "+pg.AwaitStandby)
+		return pg.Error("roll back kv", pg.Confirmed(conn, err))
 	}
 	return pg.Error("commit kv", pg.Confirmed(conn, tx.commit(ctx)))
 }
@@ -123,6 +129,7 @@ func (tx *kvTx) plan(op *wire.KVOp) {
 	if op.Kind.Flow() == wire.FlowWrite {
 		tx.writes++
 	}
+	tx.changes = tx.changes || op.Kind.Flow() != wire.FlowRead
 	need := func(key string, valueBytes int32) {
 		name := kvName{op.Namespace, key}
 		i, ok := tx.index[name]
@@ -245,6 +252,9 @@ func (tx *kvTx) queueWrites(b *pgx.Batch) {
 func (tx *kvTx) commit(ctx context.Context) error {
 	var b pgx.Batch
 	tx.queueWrites(&b)
+	if b.Len() == 0 && tx.changes {
+		b.Queue(pg.AwaitStandby)
+	}
 	if tx.usage != tx.initial {
 		b.Queue(accountKV, tx.tenant, tx.usage.keys-tx.initial.keys, tx.usage.bytes-tx.initial.bytes, tx.maxKeys, tx.maxBytes)
 	}

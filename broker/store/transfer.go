@@ -118,7 +118,11 @@ func (s *Store) Transfer(ctx context.Context, tenant uuid.UUID, in *movewire.Mes
 		if _, err := tx.Exec(ctx, setStepTimeout, timeoutMS); err != nil {
 			return err
 		}
-		return (&transferStep{tx: tx, tenant: tenant, in: in, out: out}).run(ctx)
+		if err := (&transferStep{tx: tx, tenant: tenant, in: in, out: out}).run(ctx); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, pg.AwaitStandby) // a repeated step may have written nothing
+		return err
 	})
 	if pe, ok := errors.AsType[*pgconn.PgError](err); ok && !pg.Unavailable(err) {
 		switch {

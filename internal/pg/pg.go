@@ -165,17 +165,24 @@ func Open(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 }
 
 // Tx runs f in a transaction and commits, running it again after a serialization failure or a deadlock: f must have
-// no effects outside the transaction. ErrUnconfirmed means that a failover could lose the commit.
+// no effects outside the transaction. The commit waits for the standby even if f has written nothing.
+// ErrUnconfirmed means that a failover could lose the commit.
 func Tx(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
 	conn, err := Wrap(pool).Acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Release()
-	return TxOn(ctx, conn.Conn(), f)
+	return TxOn(ctx, conn.Conn(), func(tx pgx.Tx) error {
+		if err := f(tx); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, AwaitStandby)
+		return err
+	})
 }
 
-// TxOn is Tx on a connection that the caller holds.
+// TxOn is Tx on a connection that the caller holds. It also suits reads, which do not wait for the standby.
 func TxOn(ctx context.Context, conn *pgx.Conn, f func(pgx.Tx) error) (err error) {
 	const attempts = 5
 	for range attempts {

@@ -2,9 +2,11 @@ package pg_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/dbfault"
@@ -61,5 +63,22 @@ func testStalledStandby(t *testing.T, server *pgtest.Server, dsn string) {
 	testkit.Eventually(t, testkit.Patience, "recovery", func() bool { return watch.Ping(ctx) == nil })
 	if _, err := pool.Exec(ctx, "INSERT INTO t DEFAULT VALUES"); err != nil || watch.Fault() != dbfault.None {
 		t.Errorf("after the stall: %v, fault %q", err, watch.Fault())
+	}
+}
+
+func TestATransactionWithoutWritesWaitsForTheStandby(t *testing.T) {
+	t.Parallel()
+	server := pgtest.NewServer(t, nil)
+	server.Exec("CREATE ROLE app LOGIN")
+	server.StallCommits()
+	pool, _ := openWatched(t, pg.Config{DSN: server.DSN() + " user=app"})
+	done := make(chan error, 1)
+	go func() { done <- pg.Tx(t.Context(), pool, func(pgx.Tx) error { return nil }) }()
+	testkit.Eventually(t, testkit.Patience, "the commit", func() bool {
+		server.Exec("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+		return len(done) > 0
+	})
+	if err := <-done; !errors.Is(err, pg.ErrUnconfirmed) {
+		t.Errorf("got %v, want an unconfirmed commit", err)
 	}
 }

@@ -165,6 +165,9 @@ func (c *call) write() (*response, error) {
 		}
 		return key.save(c, out)
 	})
+	if pg.MayConfirmWrite(err) || err == nil && c.route.callsCells { // no commit has waited for the standby
+		err = cmp.Or(pg.Tx(c.ctx, c.api.opts.Pool, func(pgx.Tx) error { return nil }), err)
+	}
 	if err != nil || replay != nil {
 		return replay, err
 	}

@@ -125,7 +125,7 @@ func (s *Service) Put(c *plans.Cluster, name string, config wire.ScheduleConfig)
 	}
 	payload := s.keys.Encrypt(payloadName(c.ID, name), config.Payload)
 	err = s.inTurn(c.ID, wire.OutcomeUnknown, func(ctx context.Context) error {
-		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+		return pg.Tx(ctx, s.pool.Pool, func(tx pgx.Tx) error {
 			now, err := lockCluster(ctx, tx, c.ID)
 			if err != nil {
 				return err
@@ -179,7 +179,7 @@ func checkLimit(ctx context.Context, tx pgx.Tx, c *plans.Cluster) (shadowed bool
 // SetPaused pauses or resumes a schedule. The ticks of a pause are never pushed.
 func (s *Service) SetPaused(cluster uuid.UUID, name string, paused bool) (saved wire.Schedule, _ error) {
 	err := s.inTurn(cluster, wire.OutcomeUnknown, func(ctx context.Context) error {
-		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+		return pg.Tx(ctx, s.pool.Pool, func(tx pgx.Tx) error {
 			now, err := lockCluster(ctx, tx, cluster)
 			if err != nil {
 				return err
@@ -252,9 +252,11 @@ func (s *Service) List(cluster uuid.UUID, after string, limit int) (page wire.Sc
 // Delete reports whether the schedule existed.
 func (s *Service) Delete(cluster uuid.UUID, name string) (deleted bool, _ error) {
 	err := s.inTurn(cluster, wire.OutcomeUnknown, func(ctx context.Context) error {
-		tag, err := s.pool.Exec(ctx, "DELETE FROM queengate.schedules WHERE cluster_id = $1 AND name = $2", cluster, name)
-		deleted = tag.RowsAffected() > 0
-		return err
+		return pg.Tx(ctx, s.pool.Pool, func(tx pgx.Tx) error {
+			tag, err := tx.Exec(ctx, "DELETE FROM queengate.schedules WHERE cluster_id = $1 AND name = $2", cluster, name)
+			deleted = tag.RowsAffected() > 0
+			return err
+		})
 	})
 	return deleted, err
 }
