@@ -55,6 +55,9 @@ common = {
 admin = AdminClient(common)
 admin.create_topics([NewTopic(topic, 1, 1)])[topic].result()
 del admin
+# In an outage, a gateway serves only the metadata that it has seen. As in a busy fleet, each has seen this topic.
+for _ in range(4):
+    Producer(common).list_topics(topic, timeout=30)
 
 producer = Producer({**common, "enable.idempotence": True, **(settings["producer"] or {})})
 threading.Thread(target=poll_producer, daemon=True).start()
