@@ -165,6 +165,11 @@ func (call *brokerCall) nextBroker(key uint64) *upstream.Broker {
 func (call *brokerCall) pickBroker(key uint64) *upstream.Broker {
 	need := upstream.NeedReady
 	if call.conn.ex.route.Op == wire.OpPush {
+		if len(call.conn.ex.query) > 0 { // spool=false, which a broker without its database would refuse
+			if b := call.pool.Pick(key, need, call.tried); b != nil {
+				return b
+			}
+		}
 		need = upstream.NeedLive // a broker without its database spools pushes
 	}
 	switch b := call.pool.Pick(key, need, call.tried); {

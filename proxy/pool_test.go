@@ -118,6 +118,22 @@ func TestACellsBrokersFollowTheSnapshot(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "the connections to a broker that is gone", func() bool { return brokers[1].conns.Load() == 0 })
 }
 
+func TestSpoolFalsePrefersAReadyBroker(t *testing.T) {
+	t.Parallel()
+	w, brokers := crew(t, 2, nil, nil)
+	for _, b := range brokers {
+		b.current.Store(true)
+	}
+	for i, b := range brokers { // once neither is ready, the tenant's own broker gives the reason
+		b.unready.Store(true)
+		testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !w.standingOf(b.address).Available(upstream.NeedReady) })
+		w.ask(w.post("/api/v1/push?spool=false", aPush))
+		if len(brokers[1-i].seen) != 1 {
+			t.Fatalf("with %d unready brokers, broker %d did not get the push", i+1, 1-i)
+		}
+	}
+}
+
 func TestAHeldPollGoesToABrokerThatIsNew(t *testing.T) {
 	t.Parallel()
 	w, brokers := crew(t, 2, nil, func(ctx *fasthttp.RequestCtx) { ctx.SetBodyString(`{"messages":[]}`) })
