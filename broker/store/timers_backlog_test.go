@@ -16,9 +16,12 @@ import (
 func (w *world) campaign(tenant uuid.UUID, queue string, n, minutes int) Partition {
 	w.t.Helper()
 	p := noError(w.store.Provision(w.ctx, tenant, []Pair{{queue, "p"}}, Caps{}))[0]
-	w.exec(`INSERT INTO queen.timers SELECT $1, gen_random_uuid(), $2, now() - $5 * interval '1 min', now(), now() + n * interval '1 us', 200,
+	const step = 10_000 // stays within the statement timeout
+	for from, now := 0, time.Now(); from < n; from += step {
+		w.exec(`INSERT INTO queen.timers SELECT $1, gen_random_uuid(), $2, $6::timestamptz - $7 * interval '1 min', $6, $6 + n * interval '1 us', 200,
     abs(uuid_hash($1) % queen.timer_shards()), $3, 'push:' || md5(n::text), n, '', convert_to(repeat('1', 200), 'UTF8')
-FROM generate_series(0, $4 - 1) n`, tenant, p.ID, queue, n, minutes)
+FROM generate_series($4, $5 - 1) n`, tenant, p.ID, queue, from, min(from+step, n), now, minutes)
+	}
 	w.exec("SELECT queen.account_timers($1, false, $2, $2::bigint * 200)", tenant, n)
 	return p
 }

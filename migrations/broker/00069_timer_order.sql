@@ -7,5 +7,5 @@
 CREATE INDEX IF NOT EXISTS timers_in_order ON queen.timers (tenant_id, queue, deliver_at, updated_at) WHERE raw_bytes >= 0;
 -- An id can be too long for an index entry. Delayed pushes need no entry, because their key follows from their id.
 CREATE INDEX IF NOT EXISTS timers_by_txn ON queen.timers (hashtextextended(txn, partition_id), deliver_at, updated_at)
-    WHERE timer_key !~ '^push:[0-9a-f]{32}$';
+    WHERE (octet_length(timer_key) = 37 AND rtrim(timer_key, '0123456789abcdef') = 'push:') IS FALSE;
 DROP INDEX IF EXISTS queen.timers_by_queue;

@@ -770,7 +770,7 @@ CREATE TABLE queen.timers (
     payload bytea NOT NULL,
     PRIMARY KEY (tenant_id, queue, timer_key)
 );
-CREATE INDEX timers_by_txn ON queen.timers USING btree (hashtextextended(txn, partition_id), deliver_at, updated_at) WHERE (timer_key !~ '^push:[0-9a-f]{32}$'::text);
+CREATE INDEX timers_by_txn ON queen.timers USING btree (hashtextextended(txn, partition_id), deliver_at, updated_at) WHERE (((octet_length(timer_key) = 37) AND (rtrim(timer_key, '0123456789abcdef'::text) = 'push:'::text)) IS FALSE);
 CREATE INDEX timers_due ON queen.timers USING btree (shard, deliver_at);
 CREATE INDEX timers_in_order ON queen.timers USING btree (tenant_id, queue, deliver_at, updated_at) WHERE (raw_bytes >= 0);
 CREATE INDEX timers_partition ON queen.timers USING btree (partition_id);

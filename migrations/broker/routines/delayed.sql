@@ -140,7 +140,8 @@ BEGIN
         v_partition := queen.partition_named(p_tenant, p_queue, p_partition);
         p_key := coalesce((
             SELECT t.timer_key FROM queen.timers t
-             WHERE t.timer_key !~ '^push:[0-9a-f]{32}$' AND hashtextextended(t.txn, t.partition_id) = hashtextextended(p_txn, v_partition)
+             WHERE (octet_length(t.timer_key) = 37 AND rtrim(t.timer_key, '0123456789abcdef') = 'push:') IS FALSE
+               AND hashtextextended(t.txn, t.partition_id) = hashtextextended(p_txn, v_partition)
                AND t.partition_id = v_partition AND t.txn = p_txn ORDER BY t.deliver_at, t.updated_at LIMIT 1), v_push_key);
     END IF;
     IF NOT EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND t.timer_key = p_key) THEN

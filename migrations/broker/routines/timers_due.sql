@@ -30,12 +30,12 @@ $$;
 -- first_timers returns a queue's first p_limit timers that are due by p_until, outside the partitions in p_skip. place is their order.
 -- It passes over at most 5,000 skipped timers, so that a locked partition's backlog does not slow every round. Index: timers_in_order.
 CREATE OR REPLACE FUNCTION queen.first_timers(p_tenant uuid, p_queue text, p_skip bigint[], p_until timestamptz, p_limit bigint)
-RETURNS TABLE (address tid, deliver_at timestamptz, bytes bigint, place bigint)
+RETURNS TABLE (address tid, partition_id bigint, deliver_at timestamptz, bytes bigint, place bigint)
 LANGUAGE plpgsql STABLE
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off AS $$
 BEGIN
     RETURN QUERY
-    SELECT t.ctid, t.deliver_at, t.bytes, t.place
+    SELECT t.ctid, t.partition_id, t.deliver_at, t.bytes, t.place
       FROM (SELECT x.ctid, x.partition_id, x.deliver_at,
                    octet_length(x.payload)::bigint + octet_length(x.txn) + octet_length(x.producer_sub) AS bytes,
                    row_number() OVER (ORDER BY x.deliver_at, x.updated_at ROWS UNBOUNDED PRECEDING) AS place
@@ -80,7 +80,7 @@ CREATE OR REPLACE FUNCTION queen.due_timers(p_shards integer[], p_skip bigint[],
 RETURNS TABLE (address tid, tenant_id uuid, queue text, queue_id bigint, partition_id bigint, encrypted boolean,
                message_id uuid, txn text, producer_sub text, payload bytea, raw_bytes integer, deliver_at timestamptz)
 LANGUAGE plpgsql
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET enable_memoize = off SET jit = off AS $$
 DECLARE
     v_fenced uuid[] := queen.fenced_tenants();
     v_limit  bigint := p_limit::bigint * cardinality(p_shards);
@@ -99,22 +99,28 @@ BEGIN
                     ARRAY(SELECT o.shard FROM oldest o GROUP BY 1 HAVING sum(o.timers) = p_limit), v_limit, now()) h) q
          GROUP BY 1, 2
     ), candidates AS ( -- cost is the part of the round that a timer takes, times v_limit * v_bytes
-        SELECT q.tenant_id, q.queue, q.tiebreak, t.address, t.place, greatest(t.bytes::float8 * v_limit, v_bytes) AS cost
+        SELECT q.tenant_id, q.queue, q.tiebreak, t.address, t.partition_id, t.place, greatest(t.bytes::float8 * v_limit, v_bytes) AS cost
           FROM due_queues q, queen.first_timers(q.tenant_id, q.queue, p_skip, now(),
                    greatest(q.timers, 1 + v_limit / (SELECT count(DISTINCT d.tenant_id) FROM due_queues d) / q.of_tenant)) t
     ), by_queue AS (
-        SELECT c.*, sum(c.cost) OVER (PARTITION BY c.tenant_id, c.queue ORDER BY c.place) - c.cost AS queue_used FROM candidates c
+        SELECT c.*, sum(c.cost) OVER (PARTITION BY c.tenant_id, c.queue ORDER BY c.place ROWS UNBOUNDED PRECEDING) - c.cost AS queue_used
+          FROM candidates c
     ), by_tenant AS (
-        SELECT c.*, sum(c.cost) OVER (PARTITION BY c.tenant_id ORDER BY c.queue_used, c.tiebreak) - c.cost AS tenant_used FROM by_queue c
+        SELECT c.*, sum(c.cost) OVER (PARTITION BY c.tenant_id ORDER BY c.queue_used, c.tiebreak ROWS UNBOUNDED PRECEDING) - c.cost AS tenant_used
+          FROM by_queue c
     ), chosen AS (
-        SELECT c.address, c.place, sum(c.cost) OVER (ORDER BY c.tenant_used, c.tiebreak) - c.cost AS round_used FROM by_tenant c
+        SELECT c.*, sum(c.cost) OVER (ORDER BY c.tenant_used, c.tiebreak ROWS UNBOUNDED PRECEDING) - c.cost AS round_used FROM by_tenant c
+    ), batches AS MATERIALIZED (
+        SELECT b.addresses, p.queue_id, p.encrypted
+          FROM (SELECT c.partition_id, array_agg(c.address ORDER BY c.place) AS addresses FROM chosen c
+                 WHERE c.round_used < v_limit * v_bytes GROUP BY 1) b
+          LEFT JOIN LATERAL (SELECT y.queue_id, y.encrypted FROM queen.log_partitions y WHERE y.id = b.partition_id LIMIT 1) p ON true
     )
-    SELECT c.address, t.tenant_id, t.queue, coalesce(p.queue_id, 0), t.partition_id, coalesce(p.encrypted, false),
+    SELECT c.address, t.tenant_id, t.queue, coalesce(b.queue_id, 0), t.partition_id, coalesce(b.encrypted, false),
            t.message_id, t.txn, t.producer_sub, t.payload, t.raw_bytes, queen.clamp_time(t.deliver_at)
-      FROM chosen c
+      FROM batches b
+     CROSS JOIN LATERAL unnest(b.addresses) WITH ORDINALITY AS c (address, place)
      CROSS JOIN LATERAL (SELECT * FROM queen.timers x WHERE x.ctid = c.address LIMIT 1) t
-      LEFT JOIN LATERAL (SELECT y.queue_id, y.encrypted FROM queen.log_partitions y WHERE y.id = t.partition_id LIMIT 1) p ON true
-     WHERE c.round_used < v_limit * v_bytes
      ORDER BY t.partition_id, c.place;
 END
 $$;
