@@ -39,7 +39,7 @@ var stateMutants = []Mutant{
 	},
 	{
 		"kv: a refused transaction commits its incr",
-		edit("broker/store/kv_tx.go", "commit, err := rest(); err != nil || !commit", "_, err := rest(); err != nil"),
+		edit("broker/store/kv_tx.go", "if !commit {", "if !commit && false {"),
 		caughtBy("W5b", "T4").
 			andTest("./broker/store", "TestARejectedTransactionWritesNoKeys"),
 	},
