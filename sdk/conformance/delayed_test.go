@@ -153,7 +153,10 @@ func oneTimeKeepsOrder(s *session) {
 	s.pushItems(item("first"), item("second"))
 	do[any](s, "schedule", fields{"key": "z", "item": item("timer")})
 	do[any](s, "transaction", steps(fields{"op": "schedule", "queue": s.queue, "key": "a", "item": item("committed")}))
-	s.pushItems(item("last"))
+	s.pushItems(item("last"), namedItems("now")[0])
+	c := s.consume(nil) // only a group that has polled can list jobs
+	c.expect("now", 1).complete()
+	c.stop()
 	s.wantDelayed("first", "second", "timer", "committed", "last")
 	for _, job := range s.delayedJobs() {
 		if !job.DeliverAt.Equal(at) {
