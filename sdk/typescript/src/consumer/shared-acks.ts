@@ -99,9 +99,10 @@ export class SharedAcks {
     const stop = () => [repeating, waiting].forEach((each) => each.abort());
     const unsubscribe = onAbort(shutdown.abandoningAcks, stop);
     call.resolve = (failure) => {
-      if (failure) return waiting.abort();
+      waiting.abort();
+      if (failure) return;
       resolve(undefined);
-      stop();
+      repeating.abort();
     };
     call.reject = (error) => {
       reject(error);
