@@ -25,7 +25,7 @@ from ._lease import Delivery
 from ._loop_thread import LoopThread
 from ._push import AsyncBatcher, EncodedItem, Headers, Item, encode_item
 from ._queue import AsyncQueengate, AsyncQueue, Backoff, DeadLetter, Timer
-from ._run import Run
+from ._run import Cancellation, Run
 from ._schedules import AsyncSchedules, Schedule
 from ._threads import HandlerThreads
 from ._tracing import Span
@@ -99,14 +99,18 @@ class Message(BaseMessage[T]):
     """A message delivered to the blocking client."""
 
     def __init__(self, delivery: Delivery, decode: Callable[[str], T], runtime: _Runtime,
-                 cancelled: threading.Event | None = None) -> None:
+                 cancellation: Cancellation | None = None) -> None:
         super().__init__(delivery, decode)
         self._runtime = runtime
-        self.cancelled = cancelled or threading.Event()
+        self._cancellation = cancellation or Cancellation()
+
+    @functools.cached_property
+    def cancelled(self) -> threading.Event:
         """Set when the consumer cancels the handler. A thread cannot be interrupted, so long work should check it.
 
         `job_cancelled` then says whether the job itself was cancelled.
         """
+        return self._cancellation.event()
 
     def commit(self) -> Transaction:
         """Starts a transaction that includes this message's ack. Use it in `with`."""
@@ -215,7 +219,7 @@ class Queue(_Handle, Generic[T]):
         def call(message: Message[T], span: Span) -> None:
             span.activate()
             check_payload(message)
-            if inspect.isawaitable(handler(message)):
+            if (result := handler(message)) is not None and inspect.isawaitable(result):
                 raise invalid(needs_async)
 
         def call_each(run: Run) -> None:

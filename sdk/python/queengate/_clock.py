@@ -59,6 +59,29 @@ def call_later(seconds: float, callback: Callable[[], object]) -> Cancellable:
     return asyncio.get_running_loop().call_later(seconds, callback)
 
 
+class Alarm:
+    """Calls a function no later than asked. An earlier timer is kept, because one per job costs much CPU."""
+
+    def __init__(self, callback: Callable[[], object]) -> None:
+        self._callback = callback
+        self._timer: Cancellable | None = None
+        self._due = math.inf
+
+    def ring_by(self, due: float) -> None:
+        if due < self._due:
+            self.cancel()
+            self._timer, self._due = call_later(due - now(), self._ring), due
+
+    def cancel(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+        self._timer, self._due = None, math.inf
+
+    def _ring(self) -> None:
+        self._timer, self._due = None, math.inf
+        self._callback()
+
+
 def time_limit(seconds: float) -> AbstractAsyncContextManager[object]:
     """Like `asyncio.timeout`."""
     if _loop_may_be_frozen():

@@ -70,12 +70,13 @@ def encode_payload(codec: Codec, value: object) -> bytes:
 
 def encode_object(**members: object) -> bytes:
     """Returns a JSON object. Members that are None are left out, and bytes are inserted as JSON text."""
-    plain = {name: value for name, value in members.items() if value is not None and not isinstance(value, bytes)}
+    parts = []
     try:
-        parts = [_encoder.encode(plain).encode()[1:-1]] if plain else []
+        for name, value in members.items():
+            if value is not None:
+                parts.append(b'"%s":%s' % (name.encode(), value if isinstance(value, bytes) else _encoder.encode(value).encode()))
     except (TypeError, ValueError) as error:
         raise invalid(f"cannot encode the request: {error}") from error
-    parts += [b'"%s":%s' % (name.encode(), value) for name, value in members.items() if isinstance(value, bytes)]
     return b"{%s}" % b",".join(parts)
 
 
@@ -83,7 +84,7 @@ def encode_array(elements: Iterable[bytes]) -> bytes:
     return b"[%s]" % b",".join(elements)
 
 
-_user_member = re.compile(r'[{,]"(data|value|headers)":\s*')
+_user_member = re.compile(r'"(?<=[{,]")(data|value|headers)":\s*')  # a literal first character is found faster
 
 
 def decode_response(body: bytes) -> Any:

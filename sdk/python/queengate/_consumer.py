@@ -87,5 +87,5 @@ class Consumer:
         task.add_done_callback(self._end_worker)
 
     def _end_worker(self, task: "asyncio.Task[None]") -> None:
-        self._workers.pop(task).runner.cancel_timer()
+        del self._workers[task]
         self._polls.free_worker()

@@ -5,7 +5,7 @@ import math
 from contextlib import suppress
 from typing import Any
 
-from ._clock import Cancellable, call_later, now
+from ._clock import Alarm, now
 from ._delivery import BaseMessage
 from ._errors import Later, Reject
 from ._event_loop import LoopMonitor
@@ -31,8 +31,7 @@ class HandlerRunner:
         self._sub = subscription
         self._loop = asyncio.get_running_loop()
         self._woken: asyncio.Future[None] = self._loop.create_future()
-        self._timer: Cancellable | None = None
-        self._timer_due = math.inf
+        self.alarm = Alarm(self.wake)
 
     def wake(self, _: object = None) -> None:
         """Makes `handle` check its handler, the lease and the stop timeout."""
@@ -84,20 +83,10 @@ class HandlerRunner:
             await self._sub.handler(run)
 
     def _sleep(self, seconds: float) -> "asyncio.Future[None]":
-        """Sleeps for at most `seconds`. An earlier handler's timer is kept, because one per job costs much CPU."""
+        """Sleeps for at most `seconds`."""
         self._woken = self._loop.create_future()
-        if (due := now() + seconds) < self._timer_due:
-            self.cancel_timer()
-            self._timer, self._timer_due = call_later(seconds, self._on_timer), due
+        self.alarm.ring_by(now() + seconds)
         return self._woken
-
-    def _on_timer(self) -> None:
-        self._timer_due = math.inf
-        self.wake()
-
-    def cancel_timer(self) -> None:
-        if self._timer:
-            self._timer.cancel()
 
     async def _abandon(self, task: "asyncio.Future[None]") -> None:
         """Cancels a handler. After a lost lease it counts towards the concurrency until it ends or times out."""

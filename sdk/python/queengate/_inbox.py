@@ -16,10 +16,19 @@ class Inbox:
     def post(self, call: Callable[[], object]) -> None:
         """Schedules a call, which must not raise."""
         self._calls.append(call)
-        if not self._scheduled:
+        self.wake()
+
+    def add(self, call: Callable[[], object]) -> None:
+        """Like `post`, but the call may wait until the next `wake`."""
+        self._calls.append(call)
+
+    def wake(self) -> None:
+        if self._calls and not self._scheduled:
             try:
                 self._scheduled = True
                 self.loop.call_soon_threadsafe(self._drain)
+            except RuntimeError:  # the loop has closed
+                pass
             except BaseException:  # such as Ctrl-C
                 self._scheduled = False
                 raise

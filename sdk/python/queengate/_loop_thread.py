@@ -83,6 +83,8 @@ class LoopThread:
         detect_fork()
         if self._called_from_loop():
             raise invalid("a blocking call from a future's callback, a logger or a codec would deadlock the client")
+        if self._thread:
+            return
         with self._lock:
             if self._thread or self._closed:
                 return
@@ -138,7 +140,8 @@ class LoopThread:
     def _post(self, function: Callable[[], None]) -> None:
         with self._lock:
             self._open_loop()
-            self.inbox.post(function)
+            self.inbox.add(function)
+        self.inbox.wake()  # this releases the GIL, so under the lock it would make all other callers queue up
 
     def iterate(self, source: AsyncIterator[R]) -> Iterator[R]:
         with suppress(StopAsyncIteration):

@@ -8,12 +8,29 @@ from ._lease import Delivery
 from ._tracing import NO_SPAN, Tracer
 
 
+class Cancellation:
+    """The flag of one message. Most handlers never ask for its Event, which is costly to create."""
+
+    is_set = False
+
+    def event(self) -> threading.Event:
+        fields = vars(self)
+        event: threading.Event = fields.get("_event") or fields.setdefault("_event", threading.Event())  # atomic
+        if self.is_set:
+            event.set()
+        return event
+
+    def set(self) -> None:
+        self.is_set = True
+        self.event()
+
+
 class Run:
     """The message whose handler is running. Two thread switches per message would cost more than most handlers."""
 
     def __init__(self, delivery: Delivery, stopping: Callable[[], bool], tracer: Tracer) -> None:
         self.delivery = delivery
-        self.cancelled = threading.Event()  # of this message
+        self.cancelled = Cancellation()  # of this message
         self.started: float | None = None
         self.span = NO_SPAN  # of this message; the consumer ends the last one
         self._tracer = tracer
@@ -33,12 +50,12 @@ class Run:
         """Completes the message and moves to the next. Returns False if the consumer must decide instead."""
         lease, position = self.delivery
         with self._lock:
-            if (position + 1 == len(lease.messages) or self.cancelled.is_set() or self._stopping() or not lease.held
+            if (position + 1 == len(lease.messages) or self.cancelled.is_set or self._stopping() or not lease.held
                     or lease.unsent_transactions > 0 or lease.deferred or now() >= lease.valid_until):
                 return False
             lease.finish(position)
             self.delivery = Delivery(lease, position + 1)
-            self.cancelled, self.started = threading.Event(), now()
+            self.cancelled, self.started = Cancellation(), now()
             if self.span is NO_SPAN:
                 return True
             finished, self.span = self.span, self._tracer.process(self.delivery.fields)

@@ -5,8 +5,8 @@ import contextvars
 import functools
 import os
 import threading
+from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TypeVar
 
 from . import _gevent, _uwsgi
@@ -14,6 +14,8 @@ from ._fork import reset_after_fork
 from ._inbox import Inbox
 
 R = TypeVar("R")
+
+_Job = Callable[[], None]
 
 _IDLE_SECONDS = 5
 
@@ -43,6 +45,53 @@ class _Thread:
                 return
 
 
+class _Burst:
+    """The jobs that a loop starts in one turn. Each has a thread reserved, but waking one costs more than a quick job.
+
+    The first thread therefore runs one job after another. It also wakes a second, which gets the GIL when a job blocks or
+    at the interpreter's next switch, and then starts all remaining jobs on their own threads.
+    """
+
+    def __init__(self, idle: dict[_Thread, bool], inbox: Inbox) -> None:
+        self.jobs: deque[_Job] = deque()
+        self.threads: list[_Thread] = []
+        self._idle = idle
+        self._inbox = inbox
+
+    def start(self) -> None:
+        self._assign(self._lead, self._take())
+
+    def _assign(self, role: Callable[[_Thread, _Job | None], None], job: _Job | None) -> None:
+        thread = self.threads.pop()
+        thread.assign(functools.partial(role, thread, job))
+
+    def _lead(self, thread: _Thread, job: _Job | None) -> None:
+        if self.jobs:
+            self._assign(self._spread, None)
+        self._run(thread, job)
+
+    def _spread(self, thread: _Thread, _: object) -> None:
+        own = self._take()
+        while job := self._take():
+            self._assign(self._run, job)
+        self._idle.update(dict.fromkeys(self.threads, True))
+        self._inbox.wake()  # for the results that the first thread has so far
+        self._run(thread, own)
+
+    def _run(self, thread: _Thread, job: _Job | None) -> None:
+        while job:
+            job()
+            job = self._take()
+        self._idle[thread] = True  # before the caller wakes, so that its next call reuses this thread
+        self._inbox.wake()
+
+    def _take(self) -> _Job | None:
+        try:
+            return self.jobs.popleft()
+        except IndexError:
+            return None
+
+
 class HandlerThreads:
     """Runs blocking functions for event loops."""
 
@@ -53,6 +102,7 @@ class HandlerThreads:
     def _after_fork(self) -> None:
         # The operations of a dict are atomic. A lock would stop all greenlets if gevent patched the process later.
         self._idle: dict[_Thread, bool] = {}
+        self._bursts: dict[Inbox, _Burst] = {}  # until they start
 
     async def run_even_at_exit(self, function: Callable[[], R]) -> R:
         """Like `run`, but blocks the loop if no thread can start, as in an exit handler from Python 3.12 on."""
@@ -65,7 +115,7 @@ class HandlerThreads:
         return await running
 
     def run(self, function: Callable[[], R], inbox: Inbox) -> "asyncio.Future[R]":
-        """Starts a function. The future belongs to the loop of `inbox`."""
+        """Starts a function in the next turn of the loop of `inbox`, which must be the running loop."""
         context = contextvars.copy_context()
         future: asyncio.Future[R] = inbox.loop.create_future()
         try:
@@ -80,9 +130,11 @@ class HandlerThreads:
                 # SystemExit would stop the event loop, and asyncio cannot carry StopIteration.
                 ordinary = isinstance(error, Exception) and not isinstance(error, StopIteration)
                 report = functools.partial(future.set_exception, error if ordinary else RuntimeError(repr(error)))
-            self._idle[thread] = True  # before the caller wakes, so that its next call reuses this thread
-            with suppress(RuntimeError):  # the loop has closed
-                inbox.post(lambda: future.cancelled() or report())
+            inbox.add(lambda: future.cancelled() or report())
 
-        thread.assign(job)
+        if not (burst := self._bursts.get(inbox)):
+            burst = self._bursts[inbox] = _Burst(self._idle, inbox)
+            inbox.loop.call_soon(lambda: self._bursts.pop(inbox).start())
+        burst.jobs.append(job)
+        burst.threads.append(thread)
         return future

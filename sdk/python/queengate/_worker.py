@@ -3,7 +3,7 @@
 import asyncio
 
 from ._backlog import BacklogWatch
-from ._clock import call_later, now, sleep, wait_all
+from ._clock import Alarm, now, sleep, wait_all
 from ._delivery import lease_retry, settle
 from ._errors import QueengateError
 from ._event_loop import BlockWatch, before_handlers
@@ -31,25 +31,36 @@ class Worker:
         self._acks = acks
         self._backlog = backlog
         self._reported: Lease | None = None
+        self._alarm = Alarm(self._start_tasks)
+        self._tasks: list[asyncio.Task[None]] = []
 
     async def run(self, lease: Lease | None) -> None:
-        while lease:
-            lease = await self._process(lease)
-
-    async def _process(self, lease: Lease) -> Lease | None:
-        def start_tasks() -> None:  # most leases end before they need either
-            running.extend(map(self._sub.spawn, (self._keep(lease), self._ack_periodically(lease))))
-
-        self._blocks, self._completing, self.runner.lease_lost = BlockWatch(), False, False
-        running = [call_later(lease.valid_until - lease.length + min(_ACK_INTERVAL, lease.length / 3) - now(), start_tasks)]
+        self._blocks = BlockWatch()
         try:
-            end_batch = self._backlog.begin(lease)
-            end_batch(last := await self._handle_all(lease))
-            return await self._complete(lease) if lease.held and not last else None
+            while lease:
+                self._lease, self._completing, self.runner.lease_lost, self._blocks.longest = lease, False, False, 0
+                self._start_tasks()
+                end_batch = self._backlog.begin(lease)
+                end_batch(last := await self._handle_all(lease))
+                lease = await self._complete(lease) if lease.held and not last else None
+                self._cancel_tasks()
         finally:
-            while running:
-                running.pop().cancel()
+            self._cancel_tasks()
+            self._alarm.cancel()
+            self.runner.alarm.cancel()
             self._blocks.end()
+
+    def _start_tasks(self) -> None:
+        """Starts the lease's renewals and periodic acks when they are due. Most leases end before that."""
+        lease = self._lease
+        if (due := lease.valid_until - lease.length + min(_ACK_INTERVAL, lease.length / 3)) > now():
+            self._alarm.ring_by(due)
+        elif not self._tasks:
+            self._tasks += map(self._sub.spawn, (self._keep(lease), self._ack_periodically(lease)))
+
+    def _cancel_tasks(self) -> None:
+        while self._tasks:
+            self._tasks.pop().cancel()
 
     async def _handle_all(self, lease: Lease) -> Ack | None:
         """Handles a batch. If a failure or a stop ends it early, returns the ack that was sent for that."""
