@@ -284,6 +284,10 @@ func (c *Client) sendAcks(ctx context.Context, list []Settlement, next *nextPop)
 // Extend makes a lease end d from now, in whole seconds, in all its partitions, and never earlier than it would; 0 means
 // the queue's lease time, at least a minute. It returns the new end, by the server's clock, or [ErrLeaseLost].
 func (c *Client) Extend(ctx context.Context, leaseID string, d time.Duration) (time.Time, error) {
+	return c.extend(ctx, leaseID, d, nil)
+}
+
+func (c *Client) extend(ctx context.Context, leaseID string, d time.Duration, onOverdue func()) (time.Time, error) {
 	var body struct {
 		Seconds int `json:"seconds,omitempty"`
 	}
@@ -293,7 +297,7 @@ func (c *Client) Extend(ctx context.Context, leaseID string, d time.Duration) (t
 		ExpiresAt       time.Time `json:"expiresAt"`
 		CancelledOffset *int64    `json:"cancelledOffset"`
 	}
-	k := call{method: "POST", path: "/api/v1/lease/" + url.PathEscape(leaseID) + "/extend", body: body, repeatable: true, leaseSlot: true}
+	k := call{method: "POST", path: "/api/v1/lease/" + url.PathEscape(leaseID) + "/extend", body: body, repeatable: true, leaseSlot: true, onOverdue: onOverdue}
 	if _, err := c.ask(ctx, &k, &answer); err != nil {
 		return time.Time{}, err
 	}

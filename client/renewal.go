@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/queengate/queengate/wire"
 )
 
 func (d *delivery) term() leaseTerm {
@@ -13,6 +15,8 @@ func (d *delivery) term() leaseTerm {
 	defer d.mu.Unlock()
 	return leaseTerm{d.o.Lease, d.expiry}
 }
+
+func (d *delivery) leaseLeft() time.Duration { return d.c.underLease(d.term()).leaseLeft() }
 
 func (d *delivery) sinceRenewal() time.Duration {
 	d.mu.Lock()
@@ -43,15 +47,14 @@ func (d *delivery) awaitValidLease() bool {
 // startRenewals keeps the lease until stop is called. Most leases end before their first renewal, and cost only a timer.
 func (d *delivery) startRenewals() (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(d.ctx))
-	var renewing sync.WaitGroup
-	renewing.Add(1)
+	d.renewing.Add(1)
 	first := time.AfterFunc(d.untilRenewal(), func() {
-		defer renewing.Done()
+		defer d.renewing.Done()
 		d.keepLease(ctx)
 	})
 	return func() {
 		if cancel(); !first.Stop() {
-			renewing.Wait()
+			d.renewing.Wait()
 		}
 	}
 }
@@ -79,22 +82,15 @@ func (d *delivery) keepLease(ctx context.Context) {
 
 // renew extends the lease, with retries until its deadline. Any error matches ErrLeaseLost.
 func (d *delivery) renew(ctx context.Context) error {
-	c, once := d.c.underLease(d.term()), d.c.withoutRetries().underLease(leaseTerm{length: d.o.Lease})
+	c := d.c.underLease(d.term())
 	err := context.DeadlineExceeded
-	for attempts := 1; c.leaseLeft() > 0; attempts++ {
-		within, cancel := context.WithTimeout(ctx, c.leaseLeft())
-		asked := time.Now()
-		_, err = once.Extend(within, d.messages[0].LeaseID, d.o.Lease)
-		if cancel(); err == nil {
-			d.mu.Lock()
-			d.renewedAt, d.expiry = asked, asked.Add(d.o.Lease)
-			d.mu.Unlock()
-		}
+	for attempts := 1; d.leaseLeft() > 0; attempts++ {
+		err = d.renewOnce(ctx)
 		e, failed := errors.AsType[*Error](err)
 		if !failed {
 			return err
 		}
-		pause := min(c.pauseAfter(attempts, e), c.leaseLeft())
+		pause := min(c.pauseAfter(attempts, e), d.leaseLeft())
 		if ctx.Err() == nil && pause > 0 {
 			c.logRetry(ctx, attempts, pause, e)
 		}
@@ -103,4 +99,30 @@ func (d *delivery) renew(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("%w: %w", ErrLeaseLost, err)
+}
+
+// renewOnce sends one renewal, and waits until it is overdue at most. The request then stays open, and a late success still counts.
+func (d *delivery) renewOnce(ctx context.Context) error {
+	result, overdue := make(chan error, 1), make(chan struct{})
+	d.renewing.Go(func() {
+		once, asked := d.c.withoutRetries().underLease(leaseTerm{length: d.o.Lease}), time.Now()
+		_, err := once.extend(ctx, d.messages[0].LeaseID, d.o.Lease, sync.OnceFunc(func() { close(overdue) }))
+		d.mu.Lock()
+		if err == nil && asked.After(d.renewedAt) {
+			d.renewedAt, d.expiry = asked, asked.Add(d.o.Lease)
+		}
+		d.mu.Unlock()
+		result <- err
+	})
+	late := &Error{Outcome: wire.OutcomeUnknown, cause: fmt.Errorf("no response to a renewal in time: %w", context.DeadlineExceeded)}
+	for d.leaseLeft() > 0 {
+		select {
+		case err := <-result:
+			return err
+		case <-overdue:
+			return late
+		case <-time.After(d.leaseLeft()):
+		}
+	}
+	return late
 }

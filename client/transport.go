@@ -42,7 +42,7 @@ type call struct {
 	// leaseSlot marks an ack or a renewal, which must not wait behind other calls.
 	leaseSlot bool
 
-	// onOverdue is set if the response may carry leases. An attempt that exceeds timeoutOf then calls it, gives up its slot
+	// onOverdue is set if the response may carry or renew leases. An attempt that exceeds timeoutOf then calls it, gives up its slot
 	// and goes on until the client's timeout.
 	onOverdue func()
 }

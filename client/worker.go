@@ -34,6 +34,8 @@ type delivery struct {
 	unsent  []Settlement
 	sentAt  time.Time
 
+	renewing sync.WaitGroup // keepLease and its requests
+
 	lastAck atomic.Bool // it is under way, so its result decides whether the lease was lost
 	watched *watchedPartition
 

@@ -132,3 +132,22 @@ func leaseExpiresInTransit(s *session) {
 	c.stop()
 	equal(s, "started handlers", len(c.Events("message")), 0)
 }
+
+// slowRenewalResponses delays the response to every renewal until that renewal has been repeated.
+func slowRenewalResponses(s *session) {
+	s.seedUnordered(1)
+	var previous atomic.Pointer[chan struct{}]
+	s.inject("/lease", always, func(x *exchange, forward func()) {
+		repeated := make(chan struct{})
+		if p := previous.Swap(&repeated); p != nil {
+			close(*p)
+		}
+		forward()
+		holdUntil(repeated)(x, func() {})
+	})
+	c := s.consume(fields{"leaseMs": lateAckLease.Milliseconds()})
+	d := c.next()
+	s.awaitRequestAfter("/lease", lateAckLease)
+	d.complete()
+	c.wantUndisturbed(1)
+}

@@ -86,6 +86,7 @@ var scenarios = []scenario{
 	{"late: responses to shared acks", slowAckResponses(8, true), slow},
 	{"late: responses in all lease slots", slowAckResponses(leaseSlots, false), slow},
 	{"late: ack overtaken by its repeat", overtakenAck, slow},
+	{"late: responses to renewals", slowRenewalResponses, slow},
 	{"late: lease expires in transit", leaseExpiresInTransit, 0},
 
 	{"unordered: slow jobs delay no other", slowJobs, 0},

@@ -138,9 +138,10 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
         raise refusal
 
 
-async def extend(transport: Transport, lease: Lease, seconds: float, retry: Retry | None = None) -> None:
+async def extend(transport: Transport, lease: Lease, seconds: float, retry: Retry | None = None,
+                 on_overdue: Callable[[], None] | None = None) -> None:
     target, body = path("lease", lease.messages[0]["leaseId"], "extend"), encode_object(seconds=max(math.ceil(seconds), 1))
-    response = await transport.request("POST", target, body, lease_slot=True, retry=retry)
+    response = await transport.request("POST", target, body, lease_slot=True, retry=retry, on_overdue=on_overdue)
     if not response.body["success"]:
         lease.note_cancel(response.body.get("cancelledOffset"))
         raise response.error(LeaseLostError, {"error": "the lease has expired or ended"}, "invalid_lease")

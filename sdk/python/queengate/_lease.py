@@ -60,7 +60,7 @@ class Lease:
         self.unsent_transactions += change
 
     def renewed(self, sent_at: float) -> None:
-        self.expiry = self.valid_until = sent_at + self.length
+        self.expiry = self.valid_until = max(self.valid_until, sent_at + self.length)
 
     def note_cancel(self, offset: int | None) -> None:
         """Takes the `cancelledOffset` of a refusal."""

@@ -178,8 +178,8 @@ class Transport:
         repeated after an unknown outcome if the attempt would time out before `repeat_until`. That is a time of the wall
         clock, because the monotonic one stops while a machine is suspended.
 
-        `on_overdue` is for an ack whose response may carry leases. Where another ack would time out, this one calls it, gives
-        up its slot and goes on until the client's timeout.
+        `on_overdue` is for a request whose response may carry or renew leases. Where an ack would time out, this one calls it,
+        gives up its slot and goes on until the client's timeout.
         """
         retry, connections = retry or self.retry(), self.connections()
         slots = connections.lease_slots if lease_slot else connections.general_slots

@@ -159,7 +159,10 @@ export class Lease {
     }).finally(() => (this.ending = false));
   }
 
-  async extend(leaseMs: number, call: Pick<Call<unknown>, 'signal' | 'retry' | 'timeoutMs'>): Promise<void> {
+  async extend(
+    leaseMs: number,
+    call: Pick<Call<unknown>, 'signal' | 'retry' | 'timeoutMs' | 'onOverdue'>,
+  ): Promise<void> {
     const { body, sentAt } = await this.transport.send<wire.ExtendResult>({
       ...call,
       method: 'POST',
@@ -175,7 +178,7 @@ export class Lease {
       const message = `the lease has ended, because the job at offset ${cancelledOffset} was cancelled`;
       throw new LeaseLostError(message, { code: 'invalid_lease', cancelledOffset });
     }
-    this.renewedAt = this.confirmedAt = sentAt;
+    if (sentAt > this.renewedAt) this.renewedAt = this.confirmedAt = sentAt;
   }
 
   /** The deadline ignores later renewals, or they would keep a failing call alive for ever. */

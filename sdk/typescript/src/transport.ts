@@ -70,8 +70,8 @@ export interface Call<T> extends CallOptions {
   retry?: Retry;
   timeoutMs?: number;
   /**
-   * Set if the response may carry leases. An attempt that exceeds `timeoutMs` then calls it, gives up its slot and goes on
-   * until the client's timeout.
+   * Set if the response may carry or renew leases. An attempt that exceeds `timeoutMs` then calls it, gives up its slot
+   * and goes on until the client's timeout.
    */
   onOverdue?: () => void;
   /** Finds a failure inside a successful response, so that it is retried like any other. */

@@ -70,11 +70,11 @@ export class Renewal {
 
   async #renew(): Promise<void> {
     const { signal } = (this.#stopped ??= new AbortController());
-    const { leaseMs, attemptMs, onRetry } = this.context;
+    const { leaseMs, onRetry } = this.context;
     void this.#watchDeadline(signal);
     for (let failures = 0, running = true; running && !this.lease.ended;) {
       try {
-        await urgent(this.lease.extend(leaseMs, { signal, timeoutMs: attemptMs, retry: new NoRetry() }));
+        await urgent(this.#renewOnce(signal));
         [failures, this.#lastFailure] = [0, undefined];
         running = await sleep(this.#untilDue(), signal);
       } catch (error) {
@@ -84,6 +84,17 @@ export class Renewal {
         running = await sleep(pauseAfter(error, ++failures, leaseMs), signal);
       }
     }
+  }
+
+  /** Fails when the response is overdue. The request then stays open, and a late success still counts. */
+  #renewOnce(signal: AbortSignal): Promise<void> {
+    const { leaseMs, attemptMs } = this.context;
+    return new Promise((resolve, reject) => {
+      const onOverdue = () => reject(new Error(`no response within ${attemptMs} ms`));
+      this.lease
+        .extend(leaseMs, { signal, timeoutMs: attemptMs, retry: new NoRetry(), onOverdue })
+        .then(resolve, reject);
+    });
   }
 
   /** Renewals and outage reports move the deadline while this waits. */
