@@ -26,7 +26,7 @@ func runRecovery(ctx context.Context, args []string, stdout, stderr io.Writer) i
 	flags := flag.NewFlagSet("rel recovery", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	selected := flags.String("faults", strings.Join(names, ","), "the faults to run")
-	parallel := flags.Int("parallel", 3, "how many faults run side by side, each on a system of its own")
+	parallel := flags.Int("parallel", 2, "how many faults run side by side, each on a system of its own")
 	product := flags.String("product", ".", "the source of the server and the SDKs, or a folder below it")
 	binary := flags.String("binary", "", "a built server instead of its source")
 	baseline := flags.String("baseline", "", "a release's source tree with its built server: run it too, and list the figures that got worse")
