@@ -91,7 +91,7 @@ func (n *nextPop) cancel() {
 // After the commit, the caller must call leaveCommit.
 func (n *nextPop) joinCommit(groups []store.AckGroup) {
 	queue := n.queueToShare(groups)
-	if queue == nil {
+	if queue == nil || n.waiter.Ring().ExpectedBytes() > maxSharedClaimBytes {
 		return
 	}
 	if n.req.maxLeases > 1 && !n.req.pinned && (len(groups) > 1 || !n.waiter.Ring().Empty()) {
@@ -118,13 +118,13 @@ func (n *nextPop) joinCommit(groups []store.AckGroup) {
 	n.shared, groups[len(groups)-1].Next = &c, &c
 }
 
-// queueToShare returns the pop's queue, or nil if its claim would delay the groups in a shared commit.
+// queueToShare returns the pop's queue, or nil if its claim cannot share the commit of the groups without a lookup.
 func (n *nextPop) queueToShare(groups []store.AckGroup) *store.Queue {
 	if n == nil || n.req.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
 		return nil
 	}
 	queue, readySet := n.cachedQueue(), n.waiter.Ring()
-	if queue == nil || !readySet.Prepared(queue.ID) || n.prepare(queue) != nil || readySet.ExpectedBytes() > maxSharedClaimBytes {
+	if queue == nil || !readySet.Prepared(queue.ID) || n.prepare(queue) != nil {
 		return nil
 	}
 	return queue
