@@ -164,6 +164,7 @@ var (
 func (d *delivery) await(ctx context.Context, messages []Message, h func(context.Context) error) *HandlerError {
 	done := make(chan *HandlerError, 1)
 	go func() {
+		growStack(0)
 		result := &HandlerError{Messages: messages, cause: errGoexit}
 		defer func() {
 			if p := recover(); p != nil {
@@ -194,4 +195,13 @@ func (d *delivery) await(ctx context.Context, messages []Message, h func(context
 			d.logger(&messages[0]).WarnContext(ctx, "queengate: handler is still running and holds its lease", "running", time.Since(began))
 		}
 	}
+}
+
+// growStack enlarges a new goroutine's stack while it has few frames to copy. Growing it twice while a payload is decoded
+// costs a quick job about a tenth of its CPU time.
+//
+//go:noinline
+func growStack(i int) byte {
+	var room [4 << 10]byte
+	return room[i]
 }
