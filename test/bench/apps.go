@@ -62,9 +62,9 @@ func (w *world) apps() group {
 		return errors.Join(err, build.Run())
 	}}
 	languages := []appLanguage{
-		{"go", "river", []string{goApp}, 24_000, map[string]float64{"push": 5, "noop": 1.5}},
-		{"node", "bullmq", []string{"node", appsFolder + "/app.js"}, 24_000, map[string]float64{"push": 1, "noop": 1.5}},
-		{"python", "dramatiq", []string{"scripts/python.sh", appsFolder + "/app.py"}, 4000, map[string]float64{"push": 1.5, "noop": 1}},
+		{"go", "river", []string{goApp}, 16_000, map[string]float64{"push": 5, "noop": 1.5}},
+		{"node", "bullmq", []string{"node", appsFolder + "/app.js"}, 16_000, map[string]float64{"push": 1, "noop": 1.5}},
+		{"python", "dramatiq", []string{"scripts/python.sh", appsFolder + "/app.py"}, 6000, map[string]float64{"push": 1.5, "noop": 1}},
 	}
 	for _, load := range appLoads {
 		for _, lang := range languages {
@@ -80,6 +80,7 @@ func (w *world) apps() group {
 			}
 			if ours == "noop-go" {
 				addPeer("river-default", 0)
+				g.bounds = append(g.bounds, bound{ours + ": commits per 100 jobs", ours, func(s sample) float64 { return 100 * s.commits }, 0, 4})
 			}
 		}
 	}
@@ -179,7 +180,7 @@ func (c appCase) fill(ctx context.Context, in appInput, d time.Duration) (jobs i
 	rate := c.lang.rate
 	switch {
 	case c.load.partitions > 0:
-		rate *= 3
+		rate *= 6
 	case c.load.far:
 		rate = 2500
 	case c.load.handlerMs > 0:
