@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/lanes"
+	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/internal/statcache"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -105,7 +106,7 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	}
 	statistics := b.statistics
 	for op, handle := range all {
-		handle := b.confirmed(handle)
+		handle := manage.Confirmed(b.features.manage.Tx, handle)
 		_, concurrent := concurrentRoutes[op]
 		reusable := statistics != nil && statcache.Routes[op]
 		inTurn := func(x *httpapi.Exchange) error {

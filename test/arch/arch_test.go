@@ -102,12 +102,12 @@ var mayImport = map[string][]string{
 	"broker/internal/stats":     {"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/segment", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/dlq":       {"broker/internal/dbwork", "broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/cache", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/browse":    {"broker/seal", "broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi", "broker/internal/joblist", "broker/internal/payload", "broker/segment", "broker/store", "wire"},
-	"broker/internal/manage":    {"broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/usagewire"},
+	"broker/internal/manage":    {"broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/pg", "internal/usagewire"},
 
 	"broker/internal/jobactions": {"broker/internal/dlq", "broker/internal/httpapi", "broker/store", "wire"},
 
 	"internal/kafkawire":                {"wire"},
-	"proxy/internal/kafka":              {"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "quota", "wire", "internal/kafkawire"},
+	"proxy/internal/kafka":              {"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "quota", "wire", "internal/kafkawire", "internal/netconn"},
 	"broker/internal/kafka":             {"broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork", "broker/internal/httpapi", "broker/internal/kafka/coordinator", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "internal/kafkawire", "internal/netconn", "wire"},
 	"broker/internal/kafka/coordinator": {"internal/kafkawire"},
 

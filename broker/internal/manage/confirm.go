@@ -1,4 +1,4 @@
-package broker
+package manage
 
 import (
 	"github.com/jackc/pgx/v5"
@@ -9,11 +9,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// confirmed makes an administrative write wait for the synchronous standby even if it found its work done: see pg.AwaitStandby. The
+// Confirmed makes an administrative write wait for the synchronous standby even if it found its work done: see pg.AwaitStandby. The
 // routes for messages, timers and keys wait in their own commits instead, which saves round trips.
-func (b *Broker) confirmed(handle func(*httpapi.Exchange) error) func(*httpapi.Exchange) error {
+func Confirmed(db TxStore, handle func(*httpapi.Exchange) error) func(*httpapi.Exchange) error {
 	return func(x *httpapi.Exchange) error {
-		err, db := handle(x), b.features.manage.Tx
+		err := handle(x)
 		if db == nil || !administrativeWrite(x.Route) || err != nil && !pg.MayConfirmWrite(err) {
 			return err
 		}
