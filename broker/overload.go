@@ -16,7 +16,7 @@ import (
 const (
 	// maxPushPause bounds how long pushes leave the database to consumers after a commit.
 	maxPushPause = time.Second
-	// latePush is the wait, beyond the commit latency, after which an admitted push ends the pauses until it is stored.
+	// latePush is the wait, beyond the commit latency, after which a push of an overload's onset ends the pauses until it is stored.
 	latePush = 2500 * time.Millisecond
 	// partitionCost and messageCost are added to the payload bytes, as in the fuser's scheduling.
 	partitionCost, messageCost = 4 << 10, 64
@@ -33,7 +33,7 @@ type overloadControl struct {
 	mu          sync.Mutex // guards all below
 	pauseEnd    time.Time  // zero unless pushes are paused
 	undelivered int        // messages stored minus delivered, since the last pause
-	waiting     list.List  // when each admitted push began to wait, oldest first
+	waiting     list.List  // when the pushes admitted before an overload began to wait, oldest first
 }
 
 // consumersWait reports whether a claim, ack, extension or transaction is waiting for the database.
@@ -69,19 +69,25 @@ func (p *pushBatch) admit() error {
 	}
 }
 
-// beginWait records that groups are submitted. Call end when they have their results.
-func (o *overloadControl) beginWait(tenant uuid.UUID, groups []*pushGroup) (end func()) {
+// beginWait records that groups are submitted. Call its result when they have their results.
+func (o *overloadControl) beginWait(tenant uuid.UUID, groups []*pushGroup) func() {
 	cost := pushCost(groups)
 	began := o.Begin(tenant, cost)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	entry := o.waiting.PushBack(began)
-	return func() {
+	end := func() {
 		if slices.ContainsFunc(groups, func(g *pushGroup) bool { return len(g.out) > 0 && g.out[0].Err != nil }) {
 			o.Cancel(tenant, cost)
 		} else {
 			o.End(tenant, cost, began)
 		}
+	}
+	if o.Overloaded() {
+		return end
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	entry := o.waiting.PushBack(began)
+	return func() {
+		end()
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		o.waiting.Remove(entry)

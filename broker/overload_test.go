@@ -80,12 +80,13 @@ func TestALatePushEndsThePausesUntilItIsStored(t *testing.T) {
 			o.stored([]store.Segment{{Count: 10}}, time.Now().Add(-commit))
 			return o.pushesPaused()
 		}
-		simulateOverload(o, tenantA)
 		end := o.beginWait(tenantB, nil)
-		if time.Sleep(2 * time.Second); !pausesAfter(time.Millisecond) {
+		simulateOverload(o, tenantA)
+		defer o.beginWait(tenantB, nil)() // admitted during the overload, so it is never late
+		if time.Sleep(time.Second); !pausesAfter(time.Millisecond) {
 			t.Error("a push that is not late ended the pause")
 		}
-		if time.Sleep(time.Second); pausesAfter(time.Millisecond) {
+		if time.Sleep(2 * time.Second); pausesAfter(time.Millisecond) {
 			t.Error("paused although a push is late")
 		}
 		if !pausesAfter(time.Second) {
