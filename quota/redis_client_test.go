@@ -62,6 +62,18 @@ func wantOneBurst(t *testing.T, gates ...*Gate) (c *plans.Cluster, degraded int)
 	return c, degraded
 }
 
+// allShardsServe reports whether the failover of a Redis Cluster has ended on every node. Each learns of it separately.
+func allShardsServe(t *testing.T, addrs []string) bool {
+	client := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})
+	defer client.Close()
+	for _, key := range []string{"b", "c", "a"} { // one in each third of the slots
+		if client.Exists(t.Context(), key).Err() != nil {
+			return false
+		}
+	}
+	return true
+}
+
 func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 	t.Parallel()
 	for name, topology := range map[string]func(*testing.T) (explicit FleetOptions, entry, primary *redistest.Server){
@@ -99,6 +111,7 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 				}
 				return a.fleet().pipe.Failure() != nil && b.fleet().pipe.Failure() != nil
 			}, a)
+			awaitStatus(t, func(FleetStatus) bool { return explicit.Cluster == nil || allShardsServe(t, explicit.Cluster.Addrs) }, a)
 			c := shared()
 
 			if err := b.Erase(context.Background(), c.ID); err != nil {
