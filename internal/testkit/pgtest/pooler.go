@@ -98,7 +98,7 @@ func (p *Pooler) Ask(t testing.TB, sql string) (answer string) {
 // connect makes a session that ends with the test and prepares nothing.
 func (p *Pooler) connect(t testing.TB) *pgx.Conn {
 	t.Helper()
-	config, err := pgx.ParseConfig(p.DSN())
+	config, err := pgx.ParseConfig(p.DSN() + " sslmode=disable") // a refused attempt at TLS would briefly count as a client
 	if err != nil {
 		t.Fatal(err)
 	}
