@@ -49,7 +49,7 @@ func brokersShareJobs(t *testing.T, rel release) {
 		})
 	}
 	workers.Wait()
-	old("GET", "/resources/queues/q/depth", "").shows(t, 200, `"pending":0`)
+	old("GET", "/resources/queues/q/depth", "").shows(t, 200, `"partition":"Default","pending":0`)
 	for offset := range int64(jobs) {
 		if _, ok := delivered.Load(offset); !ok {
 			t.Fatalf("job %d was not delivered", offset)
