@@ -10,7 +10,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 for release in ${NODE_RELEASES:-22 24 24+undici 26}; do
 	major=${release%+undici} options=""
-	[ "$major" = "$release" ] || options="--require \"$PWD/sdk/conformance/testdata/undici/node_modules/undici\""
+	[ "$major" = "$release" ] || options="--require \"$PWD/sdk/conformance/testdata/undici/node_modules/undici/index.js\""
 	[ -d "$work/$major" ] || micromamba create -q -y -p "$work/$major" --override-channels -c conda-forge "nodejs=$major" >&2
 	echo "Node $release: $("$work/$major/bin/node" --version)"
 	PATH=$work/$major/bin:$PATH NODE_OPTIONS=$options PACKAGES=./sdk/conformance \
