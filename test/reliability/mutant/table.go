@@ -266,8 +266,15 @@ var All = append([]Mutant{
 			andTest("./quota", "TestFirstRefusalInOrderWins"),
 	},
 	{
-		"queues are remembered without their tenant, and read by a neighbour",
-		edit("broker/internal/cache/names.go", "k := queueKey{tenant, name}", "k := queueKey{name: name}"),
+		"partitions are cached without their tenant, so pushes reach a neighbour",
+		[]Edit{
+			{"broker/internal/cache/names.go", "queueKey{p.Tenant, p.Queue}", "queueKey{name: p.Queue}"},
+			{
+				"broker/internal/cache/names.go",
+				"Target(tenant uuid.UUID, queue, name string) (store.Partition, bool) {",
+				"Target(tenant uuid.UUID, queue, name string) (store.Partition, bool) {\n	tenant = uuid.Nil",
+			},
+		},
 		Kill{Run: gates("G5", "none"), Rule: "I1"}.
 			andTest("./broker", "TestTenantsWithTheSameNamesAreIsolated"),
 	},
