@@ -12,6 +12,7 @@ from typing import Any
 import aiohttp
 from aiohttp.abc import AbstractResolver
 
+from ._clock import time_limit
 from ._errors import invalid
 from ._slots import GENERAL_SLOTS, LEASE_SLOTS, Slots
 from ._threads import HandlerThreads
@@ -37,12 +38,24 @@ class _Resolver(AbstractResolver):
         pass
 
 
+class _Connector(aiohttp.TCPConnector):
+    """Limits the time to connect by the SDK's clock. aiohttp's limit uses the loop's, which a test may stop or move."""
+
+    def __init__(self, connect_timeout: float, **options: Any) -> None:
+        super().__init__(**options)
+        self._connect_timeout = connect_timeout
+
+    async def _create_connection(self, *args: Any, **kwargs: Any) -> Any:
+        async with time_limit(self._connect_timeout):
+            return await super()._create_connection(*args, **kwargs)
+
+
 class _Pool:
     def __init__(self, threads: HandlerThreads, connect_timeout: float, ssl_context: ssl.SSLContext | None) -> None:
         options: dict[str, Any] = {"ssl": ssl_context} if ssl_context else {}
-        self.connector = aiohttp.TCPConnector(limit=0, resolver=_Resolver(threads), **options)
+        self.connector = _Connector(connect_timeout, limit=0, resolver=_Resolver(threads), **options)
         self.session = aiohttp.ClientSession(connector=self.connector, cookie_jar=aiohttp.DummyCookieJar(),
-                                             timeout=aiohttp.ClientTimeout(total=None, connect=connect_timeout))
+                                             timeout=aiohttp.ClientTimeout(total=None))
         self.requests = 0
         self.closing: asyncio.Task[None] | None = None
 

@@ -7,6 +7,7 @@ import socket
 import threading
 import unittest
 import uuid
+from unittest import mock
 
 from freezegun import freeze_time
 
@@ -50,6 +51,15 @@ class BlockingTest(unittest.IsolatedAsyncioTestCase):
             await result(self.queue.consume(handler, concurrency=8, timeout=600, stop=stop))
         self.assertEqual((sorted(seen), await result(self.queue.depth())), (list(range(20)), 0))
 
+    async def test_a_jump_of_the_clock_does_not_time_out_a_new_connection(self):
+        def look_up(*args, real=socket.getaddrinfo):
+            self.clock.tick(3600)
+            return real(*args)
+
+        with mock.patch("socket.getaddrinfo", side_effect=look_up) as lookups:
+            await result(self.connect(retry_for=0).queue(self.queue.name).push(1))
+        lookups.assert_called_once()
+
     async def test_batcher_sends_after_its_linger(self):
         added = await result(self.queue.batcher().add(1))
         self.assertEqual((await asyncio.wrap_future(added)).status, "queued")
@@ -63,6 +73,13 @@ class BlockingTest(unittest.IsolatedAsyncioTestCase):
         qg = self.connect(f"http://127.0.0.1:{silent.getsockname()[1]}", timeout=0.1, retry_for=0.5)
         with self.assertRaises(UnavailableError):
             await result(qg.queue("q").push(1))
+
+    async def test_a_push_that_cannot_connect_in_time_is_known_to_be_unsent(self):
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))  # the TLS handshake never ends
+        qg = self.connect(f"https://127.0.0.1:{silent.getsockname()[1]}", timeout=6, retry_for=0)
+        with self.assertRaises(UnavailableError) as raised:
+            await result(qg.queue("q").push(1))
+        self.assertEqual(raised.exception.outcome, "none")
 
 
 class AsyncTest(BlockingTest):
