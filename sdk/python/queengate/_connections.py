@@ -39,7 +39,7 @@ class _Resolver(AbstractResolver):
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Limits the time to connect by the SDK's clock. aiohttp's limit uses the loop's, which a test may stop or move."""
+    """Measures the connect timeout in real time. aiohttp uses the event loop's clock, which freezegun changes."""
 
     def __init__(self, connect_timeout: float, **options: Any) -> None:
         super().__init__(**options)
