@@ -37,19 +37,24 @@ func (l *listing) whereEqualFold(text string, expressions ...string) {
 	l.conditions = append(l.conditions, folded+" IN ("+strings.Join(choices, ", ")+")")
 }
 
-// foldCase returns SQL for text with each letter in one case, and a function that treats an expression alike. PostgreSQL's
-// own case mapping depends on the locale, so the statement lists the other cases of the letters of text.
+// foldCase returns SQL for text in lower case, and a function that treats an expression alike. PostgreSQL's own case mapping
+// depends on the locale, so the statement lists the other cases of the letters of text. ASCII values skip that mapping and the
+// normalization, which would take most of a search's time.
 func (l *listing) foldCase(text string) (folded string, fold func(expression string) string) {
 	var from, to []rune
-	for _, r := range norm.NFC.String(text) {
+	text = strings.Map(func(r rune) rune {
+		cases := letterCases(r)
+		lower := unicode.ToLower(slices.Min(cases))
 		if !slices.Contains(from, r) {
-			cases := letterCases(r)
-			from, to = append(from, cases...), append(to, slices.Repeat(cases[:1], len(cases))...)
+			from, to = append(from, cases...), append(to, slices.Repeat([]rune{lower}, len(cases))...)
 		}
-	}
+		return lower
+	}, norm.NFC.String(text))
 	mapping := l.arg(string(from)) + ", " + l.arg(string(to))
-	fold = func(expression string) string { return "translate(normalize(" + expression + "), " + mapping + ")" }
-	return fold(l.arg(text)), fold
+	return l.arg(text), func(expression string) string {
+		return fmt.Sprintf(`CASE WHEN octet_length(%[1]s) = length(%[1]s) THEN lower((%[1]s) COLLATE "C")
+			ELSE translate(normalize(%[1]s), %[2]s) END`, expression, mapping)
+	}
 }
 
 // letterCases returns r in all its cases. Turkish pairs the four forms of i differently from English, so all match.
