@@ -487,13 +487,24 @@ var writers = map[string]func(h *hunter) error{
 		if h.IntN(2) == 0 {
 			t.KV = h.kvCall()
 		}
+		var timed Partition
 		if h.IntN(2) == 0 {
 			t.Rules = rulesFor(Pair{}, wire.DedupUntilStarted, t.Pushes...)
 			if ps := h.partitions(); len(ps) > 0 && h.IntN(2) == 0 {
-				t.Timers = scheduleCall(ps[0], 0, fmt.Sprint("t", h.IntN(5)))
+				timed = ps[0]
+				t.Timers = scheduleCall(timed, 0, fmt.Sprint("t", h.IntN(5)))
 			}
 		}
-		return only(h.db.Transact(h.ctx, t))
+		err = only(h.db.Transact(h.ctx, t))
+		if errors.Is(err, ErrTimerPartitionChanged) {
+			// Another writer has deleted the partition. A broker would look it up again and retry.
+			var deleted bool
+			const query = "SELECT NOT EXISTS (SELECT FROM queen.log_partitions WHERE id = $1)"
+			if err := h.pool.QueryRow(h.ctx, query, timed.ID).Scan(&deleted); err != nil || deleted {
+				return err
+			}
+		}
+		return err
 	},
 	"TransactBundle": func(h *hunter) error {
 		acks, _, err := h.batches()
