@@ -21,6 +21,9 @@ func TestReleasedReadersAndJobsAreKept(t *testing.T) {
 		if rel.format() >= 6 {
 			checks = append(checks, writeRateLimit(c), writeDelayedJob(c))
 		}
+		if rel.format() >= 7 {
+			checks = append(checks, writePacedLimit(c), writeHold(c), writeEpochs(s, c))
+		}
 		imported := s.exportToToday(rel, c)
 		s.upgrade()
 		for _, c := range []*movable{imported, c} {

@@ -70,10 +70,11 @@ func releasedBrokerObeysAHold(t *testing.T, rel release) {
 	today("POST", "/configure", `{"queue":"q","options":{"unordered":true,"rateLimit":"1/100ms"}}`).shows(t, 200)
 	old("POST", "/configure", `{"queue":"q","options":{"retryLimit":1}}`).shows(t, 200, "1/100ms")
 	old("POST", "/push", `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2},{"queue":"q","payload":3}]}`).shows(t, 201)
-	for _, broker := range []func(method, path, body string) reply{old, today} { // 0.6.0 postpones only the job
+	for i, broker := range []func(method, path, body string) reply{old, today} {
+		hold := i == 1 || rel.format() == 6 // 0.6.0 ignores it, and postpones only the job
 		job := decode[apitest.Popped](t, old("GET", pop+"50000", "").body).Messages[0]
-		broker("POST", "/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"status":"failed","delayMs":3600000,"holdPartition":true}`,
-			job.TransactionID, job.PartitionID)).shows(t, 200, `"success":true`)
+		broker("POST", "/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"status":"failed","delayMs":3600000,"holdPartition":%t}`,
+			job.TransactionID, job.PartitionID, hold)).shows(t, 200, `"success":true`)
 	}
 	old("GET", pop+"500", "").shows(t, 204)
 	old("POST", "/queues/q/jobs/retry-all", "").shows(t, 200, `"retried":2`)
