@@ -61,8 +61,8 @@ func TestPayloadRoutesShareTheResponseBudgetByTenant(t *testing.T) {
 	testkit.Eventually(w.t, testkit.Patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }
 
+// The push takes seconds of CPU time under the race detector, so this test does not share the processor with others.
 func TestStalledReaderHoldsItsBudgetUntilItHangsUp(t *testing.T) {
-	t.Parallel()
 	w := setup(t, nil)
 	const size = 24 << 20 // more than socket buffers hold
 	w.push(largePush(size))
