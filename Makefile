@@ -17,7 +17,7 @@ OTEL := sdk/conformance/testdata/opentelemetry
 CELERY_SUITE := sdk/conformance/testdata/celery-suite
 APPS := test/bench/peerload/apps
 PIP := PYTHON_MODULES=pip scripts/python.sh -m pip --quiet --disable-pip-version-check
-PIP_INSTALL := $(PIP) install --no-deps --root-user-action ignore
+PIP_INSTALL := $(PIP) install --no-deps --no-compile --root-user-action ignore
 ARGS ?=
 SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 
@@ -25,7 +25,13 @@ SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 .PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/celery test/django test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
-.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
+.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup ci-setup sdk-setup test-setup
+
+# With -trimpath, all checkouts share Go's build cache. Checks get the flags of the tests, and share their packages.
+GOFLAGS := $(shell go env GOFLAGS)
+export GOFLAGS := $(strip $(GOFLAGS) $(filter-out $(GOFLAGS),-trimpath))
+CHECK_GOFLAGS := $(shell scripts/goflags.sh)
+lint verify generate compat test-setup browser-setup rel-ci: export GOFLAGS := $(CHECK_GOFLAGS)
 
 # Compilers and linters run faster with less garbage collection.
 build cross lint verify: export GOGC ?= 400
@@ -167,6 +173,9 @@ test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/
 test-setup test/sdk: bin/frameworks/.packages bin/opentelemetry/.packages $(OTEL)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
 test-setup: bin/queen-mq/.packages bin/celery/.packages bin/kafka-clients/.packages
 	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy caddy uwsgi
+
+ci-setup: test-setup
+	@scripts/need.sh python-lint
 
 # A test's build tag decides its group; see docs/testing.md. Many tests wait for leases, so more run at once than there are cores.
 test: rel-test ## the default group of tests, which needs only Go, PostgreSQL and Redis; ARGS passes flags to go test
@@ -329,9 +338,9 @@ bench: $(if $(call BENCH_RUNS,sdks),sdk-setup) $(if $(call BENCH_RUNS,apps),apps
 	go run ./test/bench $(ARGS)
 
 lint: $(WEB)/node_modules/.all-packages $(APPS)/app.js ## vet, staticcheck, golangci-lint (on changed lines), tsc, ESLint, Prettier, flake8 and mypy
-	$(NPM) run check
+	scripts/npm-check.sh $(WEB)
 	@scripts/need.sh node20 python-lint
-	npm --prefix $(TS) run check
+	scripts/npm-check.sh $(TS)
 	$(TS)/node_modules/.bin/prettier --config $(TS)/package.json --check sdk/packaging/*.mjs
 	cd $(APPS) && PATH="$(CURDIR)/$(TS)/node_modules/.bin:$$PATH" && eslint -c "$(CURDIR)/$(TS)/eslint.config.js" app.ts && prettier --check app.ts
 	PYTHON_MODULES=flake8 scripts/python.sh -m flake8 $$(git ls-files --cached --others --exclude-standard '*.py')

@@ -3,7 +3,8 @@
 #
 # `go test -tags system` runs the default group too. This script runs only the tests in the files that the tag adds.
 #   PACKAGES        limits the run to these packages
-#   TEST_SEED       decides the order of tests and the cases of property tests; default: 1
+#   TEST_SEED       decides the order of tests and the cases of property tests; default: 1, the order of the source
+#   TEST_FULL=1     compiles as a release does, and uses no cached result
 #   TEST_REPORTS    names a folder that receives the output of go test -json
 #   LIST_FILES=1    prints the group's files instead of running them
 set -euo pipefail
@@ -13,6 +14,8 @@ shift
 
 race=false
 [[ " $* " != *" -race "* ]] || race=true
+GOFLAGS=$("$root/scripts/goflags.sh")
+export GOFLAGS
 # A group may use the helpers of the cheaper groups.
 case $group in
 celery | django | long | rust) helpers=system ;;
@@ -26,9 +29,10 @@ test_files() {
 }
 for_files() { tr '\n' '\0' <<<"$files" | xargs -0 "$@"; }
 
-seed=${TEST_SEED:-1}
-export RAPID_SEED=${RAPID_SEED:-$seed}
-flags=(-shuffle="$seed" -vet=off -ldflags=-s -timeout 50m)
+export TEST_SEED=${TEST_SEED:-1}
+export RAPID_SEED=${RAPID_SEED:-$TEST_SEED}
+flags=(-vet=off -ldflags=-s -timeout 50m)
+[ "$TEST_SEED" = 1 ] || flags+=(-shuffle="$TEST_SEED")
 files=$(test_files "$helpers")
 if [ "$group" != default ]; then
 	files=$(test_files "$group,$helpers" | grep -vxF -e "$files") || { echo "no test file has the build tag $group" >&2; exit 1; }
@@ -37,16 +41,36 @@ if [ "$group" != default ]; then
 fi
 [ -z "${LIST_FILES:-}" ] || exec echo "$files"
 
-# The packages with the most test files take longest, so they start first.
-packages=()
-while read -r _ dir; do packages+=("$dir"); done < <(sed 's|/[^/]*$||' <<<"$files" | sort | uniq -c | sort -rn)
-
 if $race; then
 	# The detector slows computation tenfold, so bcrypt stays uninstrumented and properties draw fewer cases. By default it also
 	# makes every process sleep for a second before it exits.
-	GOFLAGS="$(go env GOFLAGS) -gcflags=golang.org/x/crypto/blowfish=-race=false"
-	export GOFLAGS RAPID_CHECKS=${RAPID_CHECKS:-15} GORACE=${GORACE:-atexit_sleep_ms=0}
+	GOFLAGS+=" -gcflags=golang.org/x/crypto/blowfish=-race=false"
+	export RAPID_CHECKS=${RAPID_CHECKS:-15} GORACE=${GORACE:-atexit_sleep_ms=0}
 fi
 export GOGC=${GOGC:-400}
 gotestsum=$(go -C "$root/tools" tool -n gotestsum)
-exec "$gotestsum" --format pkgname --hide-summary skipped ${TEST_REPORTS:+--jsonfile "$TEST_REPORTS/$group-$$.json"} -- "${flags[@]}" "$@" "${packages[@]}"
+# run NAME FLAG_OR_PACKAGE...
+run() { "$gotestsum" --format pkgname --hide-summary skipped ${TEST_REPORTS:+--jsonfile "$TEST_REPORTS/$1-$$.json"} -- "${flags[@]}" "${@:2}" 9<&-; }
+
+# Only the ordinary run of the default group uses cached results. Other flags, such as -update, can write to the checkout.
+# shellcheck source=scripts/testcache.sh
+. "$root/scripts/testcache.sh"
+ordinary_flags='^( ?(-race|-p [0-9]+|-parallel [0-9]+))*$'
+[[ $group,$TEST_SEED,$RAPID_SEED == default,1,1 && $* =~ $ordinary_flags && -z ${TEST_FULL:-}${QUEENGATE_TEST_POSTGRES:-}${QUEENGATE_TEST_REDIS:-} ]] ||
+	uncached='.*'
+
+# The packages with the most test files take longest, so they start first.
+fresh=() cacheable=()
+while read -r _ dir; do
+	if [[ ${dir#"$root/"} =~ $uncached ]]; then fresh+=("$dir"); else cacheable+=(".${dir#"$PWD"}"); fi
+done < <(sed 's|/[^/]*$||' <<<"$files" | sort | uniq -c | sort -rn)
+
+status=0
+[ ${#fresh[@]} = 0 ] || run "$group" -count=1 "$@" "${fresh[@]}" || status=$?
+if [ ${#cacheable[@]} != 0 ]; then
+	! update_copy "$root" || cd "$copy${PWD#"$root"}"
+	key=$(machine_key)
+	# The pattern matches no test. It is there because Go makes it part of the cache's key.
+	run "$group-cacheable" -skip "^$key\$" "$@" "${cacheable[@]}" || status=$?
+fi
+exit $status

@@ -26,8 +26,8 @@ build_release() (
 	write_api "$2" "$2"
 )
 
-# The key covers everything but the commit that decides what build_release writes.
-key=$({ go env GOVERSION GOOS GOARCH GOFLAGS GOEXPERIMENT CGO_ENABLED && cat tools/go.mod && declare -f build_release write_api; } | git hash-object --stdin)
+# The key covers everything but the commit that decides how the programs of build_release behave. Inlining does not.
+key=$({ go env GOVERSION GOOS GOARCH GOFLAGS GOEXPERIMENT CGO_ENABLED | sed "s/ '[^ ]*=-l -dwarf=false'//g" && cat tools/go.mod && declare -f build_release write_api; } | git hash-object --stdin)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/queengate/releases/${key:0:12}
 mkdir -p "$cache"
 work=$(mktemp -d "$cache/tmp.XXXXXX")

@@ -218,6 +218,7 @@ var mayImport = map[string][]string{
 
 	"test/openapi/withpostgres":  {"internal/testkit/pgtest"},
 	"internal/testkit/apitest":   {},
+	"internal/testkit/cputime":   {},
 	"internal/testkit/seeded":    {},
 	"internal/testkit/smtptest":  {},
 	"internal/testkit/volume":    {},
