@@ -53,8 +53,9 @@ func (m *Message) position() position { return position{m.PartitionID, m.Offset}
 const maxTracked = 100_000
 
 // failed returns the number of the failure that m has just had. first says that m leads its partition in this delivery.
-func (f *failureCounts) failed(m *Message, first bool) int {
-	if m.Failures > 0 {
+// exact says that the server has reported m.Failures even if it is 0.
+func (f *failureCounts) failed(m *Message, first, exact bool) int {
+	if exact || m.Failures > 0 {
 		return m.Failures + 1
 	}
 	f.mu.Lock()

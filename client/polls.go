@@ -176,7 +176,7 @@ func (w *consumer) splitLeases(r popResponse) (leases []*batch) {
 		if n < len(r.Messages) {
 			messages = slices.Clone(messages) // or a slow job would keep the payloads of the whole response in memory
 		}
-		leases, rest = append(leases, &batch{messages: messages, leasedAt: r.leasedAt, received: now}), rest[n:]
+		leases, rest = append(leases, &batch{messages: messages, leasedAt: r.leasedAt, received: now, zeroFailures: r.zeroFailures}), rest[n:]
 	}
 	if w.o.Workers >= minSharingWorkers && len(leases) > 0 {
 		all := newCohort(&w.acks, len(leases))

@@ -144,6 +144,9 @@ type popResponse struct {
 	Acks       []AckResult `json:"result"` // of the ack that asked for the pop
 
 	leasedAt time.Time // by the local clock; see batch
+
+	// zeroFailures says that a message has "failures": 0. Servers up to 0.7.0 omit that, and 0.6.0 omits every count.
+	zeroFailures bool
 }
 
 // pop sends a pop. With conflation, the response must confirm that option, and has a body even if it is empty.

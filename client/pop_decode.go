@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 
 	"github.com/queengate/queengate/wire"
@@ -15,9 +16,16 @@ func (r *reply) decodePop() (got popResponse, err error) {
 	if wire.WalkResponse(r.body, got.set) != nil || got.Messages == nil {
 		got = popResponse{}
 		err = r.decode(&got)
+		got.zeroFailures = len(got.Messages) > 0 && r.hasZeroFailures()
 	}
 	got.leasedAt = r.sentAt
 	return got, err
+}
+
+func (r *reply) hasZeroFailures() bool {
+	type message struct{ Failures json.RawMessage }
+	var got struct{ Messages []message }
+	return r.decode(&got) == nil && slices.ContainsFunc(got.Messages, func(m message) bool { return string(m.Failures) == "0" })
 }
 
 var errEmptyObject = errors.New("a list has an empty object")
@@ -31,6 +39,7 @@ func (p *popResponse) set(list string, i int, key, value []byte) error {
 		if !growTo(&p.Messages, i) {
 			return errEmptyObject
 		}
+		p.zeroFailures = p.zeroFailures || string(key) == "failures" && string(value) == "0"
 		return p.Messages[i].set(key, value, &p.Messages[max(i-1, 0)])
 	case list == "result":
 		if !growTo(&p.Acks, i) {

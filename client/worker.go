@@ -18,11 +18,15 @@ type batch struct {
 	leasedAt time.Time // the earliest time at which the lease may have begun
 	received time.Time // the latest
 	cohort   *cohort   // nil if the consumer does not share acks
+
+	zeroFailures bool // see popResponse
 }
 
 // delivery is one lease on its way through a consumer's handler.
 type delivery struct {
 	*consumer
+	zeroFailures bool // see popResponse
+
 	cohort     *cohort
 	messages   []Message
 	partitions map[string]*leasedPartition // by id
@@ -53,6 +57,7 @@ func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	messages := b.messages
 	d := &delivery{consumer: w, cohort: b.cohort, messages: messages, decided: make([]bool, len(messages)), slow: time.NewTicker(slowHandler), sentAt: time.Now()}
 	defer d.slow.Stop()
+	d.zeroFailures = b.zeroFailures
 	d.ctx, d.cancel = handlerContext(w.work)
 	d.renewedAt, d.expiry = b.leasedAt, b.received.Add(w.o.Lease)
 	defer d.register()()
@@ -161,7 +166,7 @@ func (d *delivery) decide(i int, out outcome) {
 	var queueDelay time.Duration
 	switch out.status {
 	case Failed:
-		out.delay = d.retryDelay(m, d.failures.failed(m, m.Offset == p.first))
+		out.delay = d.retryDelay(m, d.failures.failed(m, m.Offset == p.first, d.zeroFailures))
 		queueDelay = time.Duration(m.RetryBackoffMs) * time.Millisecond
 	case Released:
 		d.failures.returned(m)

@@ -231,7 +231,7 @@ func appendMessages(dst []byte, a *PopAnswer) []byte {
 			lease = dst[from:]
 		}
 		dst = strconv.AppendInt(append(dst, `,"deliveryAttempt":`...), int64(max(m.DeliveryAttempt, 1)), 10)
-		if m.Failures > 0 {
+		if m.Failures > 0 || m.DeliveryAttempt > 1 {
 			dst = strconv.AppendInt(append(dst, `,"failures":`...), int64(m.Failures), 10)
 		}
 		if m.LastAttempt {

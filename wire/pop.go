@@ -47,7 +47,7 @@ type Message struct {
 	Queue           string
 	Offset          int64
 	DeliveryAttempt int
-	Failures        int  // earlier deliveries that were reported as failed; 0 is omitted
+	Failures        int  // earlier deliveries that were reported as failed; omitted in a first delivery
 	LastAttempt     bool // no retry is left; false is omitted
 	RetryBackoffMs  int  // the queue's option; 0 is omitted
 	Unordered       bool // the queue's option; false is omitted

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, TypeVar, overload
 
-from ._backoff import default_backoff
+from ._backoff import Attempts, default_backoff
 from ._codec import JSON, Codec, encode_array, encode_object, encode_payload
 from ._consumer import STOP_TIMEOUT, Consumer
 from ._delivery import BaseMessage, Start, check_pop, extend, pop, pop_path, pop_query, settle
@@ -160,7 +160,8 @@ class AsyncQueue(Generic[T]):
 
     async def nack(self, message: BaseMessage[T], error: str, *, delay: Duration | None = None) -> None:
         """Fails a message, which uses a retry. It returns after `delay` or a backoff, with the rest of its partition."""
-        wait = default_backoff(message._delivery, message.delivery_attempt) if delay is None else seconds(delay, "delay")
+        failures = Attempts().fail(message._delivery)
+        wait = default_backoff(message._delivery, failures) if delay is None else seconds(delay, "delay")
         await settle(self._transport, [Ack(message._delivery, "failed", error, wait)])
 
     async def release(self, message: BaseMessage[T], *, delay: Duration = 0) -> None:

@@ -20,16 +20,15 @@ export class Backoff {
   delayMs(message: Message, error: unknown): number | undefined {
     const { backoff } = this.context.options;
     if (backoff !== undefined && typeof backoff !== 'function') return backoff === false ? undefined : backoff;
-    const failures =
-      message.failures > 0
-        ? message.failures + 1
-        : Math.max(1, message.deliveryAttempt - this.#harmless(message, message.delivery.index));
+    const { lease, index } = message.delivery;
+    const reported = lease.messages[index]?.failures;
+    const failures = reported === undefined ? Math.max(1, message.deliveryAttempt - this.#harmless(message, index)) : reported + 1;
     try {
       if (backoff) return integer('backoff', Math.ceil(Math.min(backoff(failures, error), MAX_DELAY_MS)), 0);
     } catch (cause) {
       this.context.transport.warn('the backoff function failed; using the default', cause);
     }
-    return message.delivery.lease.messages[0]?.retryBackoffMs ? undefined : Math.ceil(defaultBackoff(failures));
+    return lease.messages[0]?.retryBackoffMs ? undefined : Math.ceil(defaultBackoff(failures));
   }
 
   /** Keeps the counts of the two messages with which the next pop of the partition can begin. */
