@@ -86,6 +86,9 @@ func (p *pushBatch) batches() (all []jobid.Batch) {
 
 // warnOfIDs adds the warnings of package jobid after a commit, except those that package timers adds.
 func (t *transactionCall) warnOfIDs() {
+	if t.in.Rules != nil {
+		t.x.Parser.Warn(t.in.Rules.SlowGroups.Warnings()...)
+	}
 	for i, g := range t.batch.groups {
 		if g.until != nil && g.partition.DedupWindow == 0 {
 			t.x.Parser.Warn(jobid.WarnNoWindow)
@@ -95,7 +98,8 @@ func (t *transactionCall) warnOfIDs() {
 		}
 	}
 	for i, r := range t.verdict.Timers {
-		if r.Status != wire.TimerDuplicate || r.MessageID != uuid.Nil { // a next run is pending
+		// A duplicate with a message id or with dedupUntil has met a job that is still to finish.
+		if r.Status != wire.TimerDuplicate || r.MessageID != uuid.Nil || t.in.Timers.Writes[i].Op.DedupUntil != "" {
 			continue
 		}
 		partition := t.in.Timers.Writes[i].Partition.UID.String()

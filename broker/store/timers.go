@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -18,8 +19,8 @@ import (
 var (
 	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
 FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14)`)
-	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled
-FROM queen.push_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)`)
+	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging, overdue
+FROM queen.push_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)`)
 	confirmTimers = statement(`SELECT FROM queen.confirm_timers($1)`)
 )
 
@@ -34,7 +35,8 @@ type TimerCall struct {
 	MaxTimers *int64 // nil: unlimited
 	Writes    []TimerWrite
 
-	RepeatsCancelled bool // set by the store: a delayed push is a duplicate of a cancelled job
+	RepeatsCancelled bool             // set by the store: a delayed push is a duplicate of a cancelled job
+	SlowGroups       jobid.SlowGroups // set by the store
 }
 
 // TimerWrite is an operation that is ready to be stored. A cancel has only Op.
@@ -175,7 +177,7 @@ func (c *TimerCall) args() []any {
 	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed, uids, times}
 }
 
-// dedupArgs returns the arguments that queen.push_timers adds.
+// dedupArgs returns the arguments that queen.push_delayed adds.
 func (c *TimerCall) dedupArgs(life Life) []any {
 	n := len(c.Writes)
 	hashes, verified, windows := make([][]byte, n), make([]int64, n), make([]int64, n)
@@ -203,7 +205,7 @@ func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
 	var pendingTimes []time.Time
 	into := []any{&refused, &pending, &now, &oldTxns}
 	if c.pushes() {
-		into = append(into, &duplicates, &pendingIDs, &pendingTimes, &c.RepeatsCancelled)
+		into = append(into, &duplicates, &pendingIDs, &pendingTimes, &c.RepeatsCancelled, &c.SlowGroups.Lagging, &c.SlowGroups.Overdue)
 	}
 	if err := row.Scan(into...); err != nil {
 		return err

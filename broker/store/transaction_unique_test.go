@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -47,7 +48,7 @@ func TestTheCostOfCheckingIDs(t *testing.T) {
 	}
 
 	// Pushes without the options work without the routines that the options have added.
-	c.exec("DROP FUNCTION queen.active_holders, queen.id_holders, queen.lock_job_ids")
+	c.exec("DROP FUNCTION queen.active_holders, queen.id_holders, queen.id_warnings, queen.lock_job_ids")
 	c.exec(`CREATE OR REPLACE FUNCTION queen.was_cancelled(p_partition bigint, p_offset bigint) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$ BEGIN RAISE 'cursors were read'; END $$`)
 	delayed := scheduleCall(c.p, time.Hour, "later")
@@ -57,5 +58,52 @@ LANGUAGE plpgsql STABLE AS $$ BEGIN RAISE 'cursors were read'; END $$`)
 	}
 	if got := c.transact(Transaction{Pushes: c.newSegment(), Timers: delayed}); got.Status != TransactionCommitted {
 		t.Errorf("transaction: %+v", got)
+	}
+}
+
+// longBacklog returns a partition in which the jobs "100" to "200099" wait, in segments of 100.
+func longBacklog(t *testing.T) *caller {
+	c := worldOn(t, pgtest.New(t, migrations.Broker)).newCaller(uuid.New(), "q")
+	c.exec(`INSERT INTO queen.log_txns SELECT $1, min(n), max(n), now(), string_agg(substring(sha256(n::text::bytea) FOR 16), '' ORDER BY n)
+FROM generate_series(100, 200099) n GROUP BY n / 100`, c.jobs.ID)
+	c.exec("UPDATE queen.log_partitions SET last_offset = 200099 WHERE id = $1", c.jobs.ID)
+	return c
+}
+
+func TestIDsInALongBacklog(t *testing.T) {
+	t.Parallel()
+	c := longBacklog(t)
+	// Bytes that mean something in a LIKE pattern must match only themselves.
+	hashes := []byte(`%_\%_\%_\%_\%_` + "\x00" + `\`)
+	c.exec("UPDATE queen.log_txns SET hashes = overlay(hashes PLACING $2 FROM 1) WHERE partition_id = $1 AND base_offset = 100", c.jobs.ID, hashes)
+	want := []int64{100}
+	check := func(count int) {
+		t.Helper()
+		for len(want) < count {
+			offset := int64(100 + 101*len(want))
+			want, hashes = append(want, offset), append(hashes, hashOf(fmt.Sprint(offset))...)
+		}
+		var got []int64
+		c.scan("SELECT array_agg(at_offset ORDER BY frame) FROM queen.active_holders($1, 'started', $2, -1, $3)",
+			[]any{c.jobs.ID, hashes[:16*count], time.Hour.Microseconds()}, &got)
+		if !slices.Equal(got, want[:count]) {
+			t.Errorf("%d ids are held by %v", count, got)
+		}
+	}
+	check(25)
+	// Splitting this row into hashes overflows an integer, so a short list passes only if it skips the rows without its ids.
+	c.exec("UPDATE queen.log_txns SET end_offset = 1e10 WHERE partition_id = $1 AND base_offset = 100000", c.jobs.ID)
+	for _, count := range []int{1, 2, 24} {
+		check(count)
+	}
+
+	for _, r := range []jobRead{
+		{"cancel", "SELECT queen.has_unfinished_job($1, $2, $3, NULL, 'x', 'x', $4)", []any{c.jobs.Tenant, c.jobs.Queue, c.jobs.Name, hashOf("x")}, 1},
+		{"push", "SELECT queen.id_warnings(ARRAY[$1::bigint, $1], '{a,b}', '{finished,finished}', '{1,1}', '{1}', '{500}')", []any{c.jobs.ID}, 1},
+	} {
+		n := c.buffersOf(r)
+		if t.Logf("%s: %v buffers", r.name, n); n > 200 { // the hashes fill 500
+			t.Errorf("the warnings of a %s read the backlog", r.name)
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -44,6 +45,17 @@ func (api *API) olderOffset(x *httpapi.Exchange, job wire.JobRef, args pgx.Named
 		return -1, nil // the result for the newest job stands
 	}
 	return offset, err
+}
+
+// leavesJob reports whether a cancel by id has left another job with that id. The cancel has committed, so an error counts as no.
+func (api *API) leavesJob(x *httpapi.Exchange, job wire.JobRef, cancelled result) (left bool) {
+	if job.Group == "" && cancelled.outcome != wire.JobStateDelayed { // a delayed job was cancelled for all groups
+		job.Group = wire.QueueModeGroup
+	}
+	key, hash := wire.DelayedPushKey(job.Partition, job.TransactionID), segment.HashID(job.TransactionID)
+	args := []any{x.Caller.Tenant, x.Params[0], job.Partition, job.Group, job.TransactionID, key, hash[:]}
+	err := api.call(x, `SELECT queen.has_unfinished_job($1, $2, $3, nullif($4, ''), $5, $6, $7)`, args, &left)
+	return err == nil && left
 }
 
 // search returns the highest offset with the job's transaction id, or -1. among, unless nil, has the offsets to consider, ascending.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -55,7 +56,11 @@ func (api *API) Routes() httpapi.Routes {
 }
 
 func (api *API) retry(x *httpapi.Exchange) error {
-	r, err := api.actOnJob(x, `SELECT * FROM queen.retry_job(@tenant, @queue, @group, @partition, @offset)`)
+	job, err := wire.ScanJobRef(x.Body)
+	if err != nil {
+		return err
+	}
+	r, err := api.actOnJob(x, job, `SELECT * FROM queen.retry_job(@tenant, @queue, @group, @partition, @offset)`)
 	if err != nil {
 		return err
 	}
@@ -63,9 +68,16 @@ func (api *API) retry(x *httpapi.Exchange) error {
 }
 
 func (api *API) cancel(x *httpapi.Exchange) error {
-	r, err := api.actOnJob(x, `SELECT * FROM queen.cancel_job(@tenant, @queue, @group, @partition, @offset, @named)`)
+	job, err := wire.ScanJobRef(x.Body)
 	if err != nil {
 		return err
+	}
+	r, err := api.actOnJob(x, job, `SELECT * FROM queen.cancel_job(@tenant, @queue, @group, @partition, @offset, @named)`)
+	if err != nil {
+		return err
+	}
+	if job.Offset == nil && job.TimerKey == "" && api.leavesJob(x, job, r) {
+		x.Parser.Warn(jobid.WarnJobLeft)
 	}
 	return x.JSON(wire.JobCancelled{PreviousState: r.outcome, Offset: r.offset})
 }
@@ -81,12 +93,8 @@ type result struct {
 //
 // A transaction id means a delayed push if there is one, and otherwise an unfinished job in the log. Other timers come last,
 // because a job may schedule its successor under its own id.
-func (api *API) actOnJob(x *httpapi.Exchange, sql string) (r result, err error) {
-	job, err := wire.ScanJobRef(x.Body)
-	switch {
-	case err != nil:
-		return r, err
-	case job.Offset != nil:
+func (api *API) actOnJob(x *httpapi.Exchange, job wire.JobRef, sql string) (r result, err error) {
+	if job.Offset != nil {
 		return api.actOnLog(x, sql, job)
 	}
 	pushKey, delayed := wire.DelayedPushKey(job.Partition, job.TransactionID), job

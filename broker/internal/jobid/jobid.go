@@ -10,6 +10,8 @@ import (
 type Rules struct {
 	Batches []Batch // one for each segment of the transaction
 	SkipAll bool    // duplicates without dedupUntil are skipped too, instead of causing a rollback
+
+	SlowGroups SlowGroups // set by the store, for the pushes without a delay
 }
 
 // Batch is the content of one segment, so that the store can encode it again without its duplicates.
@@ -18,10 +20,3 @@ type Batch struct {
 	Frames           []segment.Frame         // encrypted if the partition is
 	Until            map[int]wire.DedupUntil // by frame
 }
-
-// Warnings for pushes whose id probably does not do what the application expects.
-const (
-	WarnCancelled = "a push is a duplicate of a cancelled job, so neither will run; to reuse the id, set dedupUntil, or replace on a delayed push"
-	WarnAcked     = "a delayed push is skipped as a duplicate of a job that this transaction acknowledges; to let a job follow itself, set replace"
-	WarnNoWindow  = "dedupUntil sees only delayed jobs, because the queue's dedupWindowSeconds is 0"
-)

@@ -96,6 +96,7 @@ func (s *Service) Forget(call *store.TimerCall) {
 // Committed wakes the firing loop if a timer of the call is due before its next poll, adds its warnings, and counts the timers that it stored.
 func (s *Service) Committed(x *httpapi.Exchange, call *store.TimerCall, results []wire.TimerResult) (scheduled int) {
 	s.deps.UsageChanged()
+	x.Parser.Warn(call.SlowGroups.Warnings()...)
 	if call.RepeatsCancelled {
 		x.Parser.Warn(jobid.WarnCancelled)
 	}

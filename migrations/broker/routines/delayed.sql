@@ -1,20 +1,24 @@
 -- Delayed jobs, which are pending timers: docs/adr/0057-rate-limits-and-delayed-pushes.md.
 
--- push_timers is queen.apply_timers for a request with delayed pushes. p_hashes[i] is the hash of such a push's transaction id, and NULL
+-- push_delayed is queen.apply_timers for a request with delayed pushes. p_hashes[i] is the hash of such a push's transaction id, and NULL
 -- for another operation and for a push that cannot be a duplicate. p_until, p_verified and p_windows are as in queen.log_holders.
 --
 -- A push is left out if its key is pending, or if a job in the log holds its id. `duplicates` has their ordinals, first those
 -- that are pending, whose timers the other two arrays describe. Timers are read before the log, so one that fires meanwhile is seen.
 -- The ordinals in p_replace overwrite a pending timer instead. of_cancelled says that some push is a duplicate of a cancelled job.
-CREATE OR REPLACE FUNCTION queen.push_timers(
+-- lagging and overdue are the results of queen.id_warnings.
+CREATE OR REPLACE FUNCTION queen.push_delayed(
     p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
     p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[], p_times timestamptz[],
     p_hashes bytea[], p_verified bigint[], p_windows bigint[], p_until text[], p_replace integer[],
     OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[],
-    OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[], OUT of_cancelled boolean)
+    OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[], OUT of_cancelled boolean,
+    OUT lagging text, OUT overdue text)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
-    i bigint;
+    i          bigint;
+    v_ordinals bigint[];
+    v_offsets  bigint[];
 BEGIN
     PERFORM queen.lock_timers(p_tenant);
     FOREACH i IN ARRAY coalesce(p_replace, '{}') LOOP -- the lock keeps the timer from firing before it is overwritten
@@ -32,8 +36,12 @@ BEGIN
     FOREACH i IN ARRAY duplicates LOOP
         p_hashes[i] := NULL;
     END LOOP;
-    SELECT duplicates || array_agg(h.ordinal), bool_or(h.cancelled) IS TRUE INTO duplicates, of_cancelled
+    SELECT array_agg(h.ordinal), array_agg(h.at_offset), bool_or(h.cancelled) IS TRUE INTO v_ordinals, v_offsets, of_cancelled
       FROM queen.log_holders(p_partitions, p_hashes, p_until, p_verified, p_windows) h;
+    duplicates := duplicates || v_ordinals;
+    IF '' <> ANY (p_until) THEN
+        SELECT * INTO lagging, overdue FROM queen.id_warnings(p_partitions, p_hashes, p_until, p_windows, v_ordinals, v_offsets);
+    END IF;
     FOREACH i IN ARRAY duplicates LOOP -- becomes the cancel of a key that no timer has
         p_partitions[i] := 0; p_keys[i] := ''; p_raw_bytes[i] := 0;
     END LOOP;
@@ -43,6 +51,18 @@ BEGIN
         INSERT INTO queen.timer_counts VALUES (p_tenant, false, 0) ON CONFLICT DO NOTHING;
     END IF;
 END $$;
+
+-- As brokers of 0.7.0 call it: without the last two results.
+CREATE OR REPLACE FUNCTION queen.push_timers(
+    p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[], p_times timestamptz[],
+    p_hashes bytea[], p_verified bigint[], p_windows bigint[], p_until text[], p_replace integer[],
+    OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[],
+    OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[], OUT of_cancelled boolean)
+LANGUAGE sql AS $$
+    SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled
+      FROM queen.push_delayed($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18)
+$$;
 
 -- As brokers of 0.6.0 call it: without p_times, p_until and p_replace.
 CREATE OR REPLACE FUNCTION queen.push_timers(
@@ -123,8 +143,18 @@ BEGIN
                     ELSE x.raw_bytes >= 0 AND x.tenant_id = p_tenant AND (p_queue IS NULL OR x.queue = p_queue) END LIMIT p_most) t);
 END $$;
 
+-- timer_with_id returns the key of a partition's earliest timer with the id p_txn, other than a delayed push. Index: timers_by_txn.
+CREATE OR REPLACE FUNCTION queen.timer_with_id(p_partition bigint, p_txn text) RETURNS text
+LANGUAGE plpgsql STABLE SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
+BEGIN
+    RETURN (SELECT t.timer_key FROM queen.timers t
+             WHERE (octet_length(t.timer_key) = 37 AND rtrim(t.timer_key, '0123456789abcdef') = 'push:') IS FALSE
+               AND hashtextextended(t.txn, t.partition_id) = hashtextextended(p_txn, p_partition)
+               AND t.partition_id = p_partition AND t.txn = p_txn ORDER BY t.deliver_at, t.updated_at LIMIT 1);
+END $$;
+
 -- end_delay cancels a delayed job, or makes it due. p_key names its timer. If that is NULL, the job is the earliest timer with the id p_txn
--- in p_partition (index timers_by_txn), or else the delayed push with that id. p_group is the group that the request names, or NULL.
+-- in p_partition, or else the delayed push with that id. p_group is the group that the request names, or NULL.
 --
 -- outcome is 'delayed', 'no timer', or 'shared' if a group other than p_group would be affected. wakes says that the job has become due.
 -- Locks: the tenant's fence, lock_timers, then the timer. It waits for one that is being fired, and then finds it absent.
@@ -133,7 +163,6 @@ CREATE OR REPLACE FUNCTION queen.end_delay(p_tenant uuid, p_queue text, p_group 
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
 DECLARE
     v_row       tid;
-    v_partition bigint;
     -- As wire.DelayedPushKey.
     v_push_key  text := 'push:' || left(encode(sha256(convert_to(p_partition, 'UTF8') || '\x00'::bytea || convert_to(p_txn, 'UTF8')), 'hex'), 32);
     -- After a miss of that key the broker goes on to the log, so only other misses are responses.
@@ -142,12 +171,7 @@ BEGIN
     outcome := 'no timer'; wakes := false;
     PERFORM queen.pass_fence(p_tenant);
     IF p_key IS NULL THEN
-        v_partition := queen.partition_named(p_tenant, p_queue, p_partition);
-        p_key := coalesce((
-            SELECT t.timer_key FROM queen.timers t
-             WHERE (octet_length(t.timer_key) = 37 AND rtrim(t.timer_key, '0123456789abcdef') = 'push:') IS FALSE
-               AND hashtextextended(t.txn, t.partition_id) = hashtextextended(p_txn, v_partition)
-               AND t.partition_id = v_partition AND t.txn = p_txn ORDER BY t.deliver_at, t.updated_at LIMIT 1), v_push_key);
+        p_key := coalesce(queen.timer_with_id(queen.partition_named(p_tenant, p_queue, p_partition), p_txn), v_push_key);
     END IF;
     IF NOT EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND t.timer_key = p_key) THEN
         IF v_final THEN
