@@ -99,7 +99,7 @@ func (c *Client) Configure(ctx context.Context, queue string, o QueueOptions, mo
 		Configured bool              `json:"configured"`
 		Options    wire.QueueOptions `json:"options"` // its names are those of the wire but for case
 	}
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/configure", body: body, repeatable: true}, &answer)
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/configure", body: body, repeatable: true, writes: resourceOf("queue", "", queue)}, &answer)
 	if err == nil && !answer.Configured {
 		err = r.strange(errors.New("the queue is not configured"))
 	}
@@ -216,7 +216,7 @@ func (c *Client) DeleteQueue(ctx context.Context, name string) (existed bool, er
 	var answer struct {
 		Existed bool `json:"existed"`
 	}
-	_, err = c.ask(ctx, &call{method: "DELETE", path: "/api/v1/resources/queues/" + url.PathEscape(name), repeatable: true}, &answer)
+	_, err = c.ask(ctx, &call{method: "DELETE", path: "/api/v1/resources/queues/" + url.PathEscape(name), repeatable: true, writes: resourceOf("queue", "", name)}, &answer)
 	return answer.Existed, err
 }
 
@@ -258,7 +258,7 @@ func (c *Client) DeleteGroup(ctx context.Context, group, queue string) (cursors 
 	var answer struct {
 		Cursors int64 `json:"deletedPartitions"`
 	}
-	_, err = c.ask(ctx, &call{method: "DELETE", path: path, repeatable: true}, &answer)
+	_, err = c.ask(ctx, &call{method: "DELETE", path: path, repeatable: true, writes: resourceOf("group", queue, group)}, &answer)
 	return answer.Cursors, err
 }
 
@@ -282,6 +282,6 @@ func (c *Client) Seek(ctx context.Context, group, queue, partition string, to Po
 	if partition != "" {
 		path += "/partitions/" + url.PathEscape(partition)
 	}
-	_, err := c.do(ctx, &call{method: "POST", path: path + "/seek", body: to.encode(), repeatable: true})
+	_, err := c.do(ctx, &call{method: "POST", path: path + "/seek", body: to.encode(), repeatable: true, writes: resourceOf("group", queue, group)})
 	return err
 }

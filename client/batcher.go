@@ -342,7 +342,7 @@ func (b *Batcher) send(batch []*Pending) {
 	}
 	known, gaveUp := job.maxItems, context.Cause(b.ctx)
 	if gaveUp == nil {
-		job.run(b.ctx)
+		job.inOrder(b.ctx, job.run)
 	}
 	if job.maxItems != known {
 		b.maxItems, b.maxItemsUntil = job.maxItems, time.Now().Add(time.Minute)

@@ -72,7 +72,8 @@ type Options struct {
 	TracerProvider trace.TracerProvider
 }
 
-// Client talks to one cluster with one key. It is safe for concurrent use.
+// Client talks to one cluster with one key. It is safe for concurrent use. Its calls that write the same job id, timer, KV key or
+// setting run one at a time, in the order in which they were made.
 type Client struct {
 	endpoints *endpoints
 	key       string
@@ -105,6 +106,7 @@ type shared struct {
 	urlWorks    atomic.Bool // a request has succeeded
 	slotsWarned cooldown    // see warnOfPollSlots
 	pushes      sharedPushes
+	writes      writeOrder
 	warnings    seenWarnings
 
 	leased sync.Map // leaseKey to *leasedPartition, for the partitions that consumers of this client are handling

@@ -82,7 +82,7 @@ func (q Ephemeral) settle(ctx context.Context, group, status string, messages []
 func (q Ephemeral) Configure(ctx context.Context, o wire.EphemeralOptions) (wire.EphemeralOptions, error) {
 	var response wire.EphemeralConfig
 	body := wire.EphemeralConfig{Queue: q.name, Options: o}
-	_, err := q.client.ask(ctx, &call{method: "POST", path: ephemeralPath + "configure", body: body, repeatable: true}, &response)
+	_, err := q.client.ask(ctx, &call{method: "POST", path: ephemeralPath + "configure", body: body, repeatable: true, writes: resourceOf("ephemeral", "", q.name)}, &response)
 	return response.Options, err
 }
 
@@ -103,6 +103,6 @@ func (q Ephemeral) Reset(ctx context.Context) (int, error) {
 // Delete removes the queue with its messages, groups and options, and reports whether it existed.
 func (q Ephemeral) Delete(ctx context.Context) (bool, error) {
 	var response struct{ Deleted bool }
-	_, err := q.client.ask(ctx, &call{method: "DELETE", path: ephemeralPath + "queue/" + url.PathEscape(q.name), repeatable: true}, &response)
+	_, err := q.client.ask(ctx, &call{method: "DELETE", path: ephemeralPath + "queue/" + url.PathEscape(q.name), repeatable: true, writes: resourceOf("ephemeral", "", q.name)}, &response)
 	return response.Deleted, err
 }

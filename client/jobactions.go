@@ -11,7 +11,7 @@ import (
 // no delay. A finished job is an [*Error] with Status 409. Like the other actions on jobs, it needs the scope consume or admin.
 func (c *Client) RetryJob(ctx context.Context, queue string, job wire.JobRef) (bool, error) {
 	var r wire.JobRetried
-	_, err := c.ask(ctx, &call{method: "POST", path: jobActionPath(queue, "retry"), body: job}, &r)
+	_, err := c.ask(ctx, &call{method: "POST", path: jobActionPath(queue, "retry"), body: job, writes: refResources(queue, job)}, &r)
 	return r.Retried, err
 }
 
@@ -32,12 +32,24 @@ func (c *Client) RetryAllJobs(ctx context.Context, queue string, jobs wire.Retry
 // state: "waiting", "running", "retrying" or "cancelled". A running job loses its lease. A job that has otherwise finished is an
 // [*Error] with Status 409.
 //
-// A "delayed" job can be cancelled on either kind of queue. That deletes it for all groups, so a repeat fails, and naming
-// a group gets 409 if another one reads the queue too.
+// A "delayed" job can be cancelled on either kind of queue. That deletes it for all groups, so naming a group gets 409 if
+// another one reads the queue too.
+//
+// After an unknown outcome, only a cancel by Offset is retried. An id or a timer key may name another job by then.
 func (c *Client) CancelJob(ctx context.Context, queue string, job wire.JobRef) (previousState string, err error) {
 	var r wire.JobCancelled
-	_, err = c.ask(ctx, &call{method: "POST", path: jobActionPath(queue, "cancel"), body: job, repeatable: true}, &r)
+	_, err = c.ask(ctx, &call{method: "POST", path: jobActionPath(queue, "cancel"), body: job, repeatable: job.Offset != nil, writes: refResources(queue, job)}, &r)
 	return r.PreviousState, err
+}
+
+func refResources(queue string, job wire.JobRef) (writes []resource) {
+	if job.TimerKey != "" {
+		writes = resourceOf("timer", queue, job.TimerKey)
+	}
+	if job.TransactionID != "" {
+		writes = append(writes, jobResource(queue, job.Partition, job.TransactionID))
+	}
+	return writes
 }
 
 func jobActionPath(queue, action string) string {

@@ -65,6 +65,16 @@ func (op KVOp) MarshalJSON() ([]byte, error) {
 
 func (op KVOp) writes() bool { return op.Op.Flow() != wire.FlowRead }
 
+// kvResources leaves out counters and conditional writes, which cannot overwrite a newer value.
+func kvResources(ops []KVOp) (writes []resource) {
+	for i := range ops {
+		if op := &ops[i]; op.Expect == nil && (op.Op == wire.KVPut || op.Op == wire.KVDelete) {
+			writes = append(writes, resourceOf("kv", op.Namespace, op.Key)...)
+		}
+	}
+	return writes
+}
+
 // KVEntry is a key with its value.
 type KVEntry struct {
 	Key       string          `json:"key"`
@@ -111,7 +121,7 @@ func (c *Client) KVBatch(ctx context.Context, ops ...KVOp) ([]KVResult, error) {
 		Results     []KVResult
 		FailedIndex int
 	}
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/kv", body: ops, repeatable: !slices.ContainsFunc(ops, KVOp.writes)}, &response)
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/kv", body: ops, repeatable: !slices.ContainsFunc(ops, KVOp.writes), writes: kvResources(ops)}, &response)
 	switch {
 	case err != nil:
 		return nil, err

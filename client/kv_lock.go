@@ -50,7 +50,7 @@ func (c *Client) RenewLock(ctx context.Context, p Permit, ttl time.Duration) (Pe
 	return r.Permit, err
 }
 
-// ReleaseLock gives a permit up, or returns [ErrLockLost].
+// ReleaseLock gives a permit up, or returns [ErrLockLost]. It needs the newest token, so let a renewal end first.
 func (c *Client) ReleaseLock(ctx context.Context, p Permit) error {
 	_, err := c.lock(ctx, lockOp{Op: wire.LockRelease, Permit: p})
 	return err

@@ -59,6 +59,7 @@ type item struct {
 
 	due     *dueTime // nil unless it is delayed
 	replace bool
+	named   bool // the application has chosen its id
 }
 
 // encode fixes the id and the bytes of an item, so that every repeat sends the same.
@@ -67,7 +68,8 @@ func (i Item) encode() (item, error) {
 	if err != nil {
 		return item{}, fmt.Errorf("payload for queue %q: %w", i.Queue, err)
 	}
-	if i.TransactionID == "" {
+	named := i.TransactionID != ""
+	if !named {
 		if i.DedupUntil != "" || i.Replace {
 			return item{}, fmt.Errorf("item for queue %q: DedupUntil and Replace need a TransactionID", i.Queue)
 		}
@@ -82,7 +84,17 @@ func (i Item) encode() (item, error) {
 		headers = maps.Clone(*i.Headers)
 	}
 	due, err := i.dueTime()
-	return item{i.Queue, i.Partition, i.TransactionID, payload, i.TraceID, headers, i.DedupUntil, due, i.Replace}, err
+	return item{i.Queue, i.Partition, i.TransactionID, payload, i.TraceID, headers, i.DedupUntil, due, i.Replace, named}, err
+}
+
+// jobResources leaves out generated ids, which no other call can write.
+func jobResources(items ...item) (writes []resource) {
+	for n := range items {
+		if i := &items[n]; i.named {
+			writes = append(writes, jobResource(i.Queue, i.Partition, i.TransactionID))
+		}
+	}
+	return writes
 }
 
 func (i *item) size() int { return len(i.Payload) + i.Headers.size() }
@@ -155,9 +167,9 @@ func (c *Client) push(ctx context.Context, items []Item, splitOn func(*Error) bo
 	ctx, span := c.startSend(ctx, c.toTrace(encoded, nil)...)
 	p := c.newPushJob(encoded, splitOn)
 	if c.mayShare(ctx, encoded) {
-		p.runShared(ctx)
+		p.inOrder(ctx, p.runShared)
 	} else {
-		p.run(ctx)
+		p.inOrder(ctx, p.run)
 	}
 	err := p.err()
 	span.endPush(err, p.results...)

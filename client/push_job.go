@@ -27,6 +27,19 @@ func (c *Client) newPushJob(items []item, splitOn func(*Error) bool) *pushJob {
 	return &pushJob{c: c, items: items, results: make([]PushResult, len(items)), errs: make([]*Error, len(items)), splitOn: splitOn}
 }
 
+// inOrder calls run after the client's earlier writes to the items' ids.
+func (p *pushJob) inOrder(ctx context.Context, run func(context.Context)) {
+	done, e := p.c.awaitEarlierWrites(ctx, jobResources(p.items...))
+	if e != nil {
+		for i := range p.items {
+			p.fail([]int{i}, e)
+		}
+		return
+	}
+	defer done()
+	run(ctx)
+}
+
 // run pushes all items. The delayed ones go last, so that the server compares their ids with those of the others.
 func (p *pushJob) run(ctx context.Context) {
 	immediate, delayed := make([]int, 0, len(p.items)), []int(nil)

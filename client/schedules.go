@@ -27,35 +27,35 @@ func (c *Client) PutSchedule(ctx context.Context, name string, s ScheduleConfig)
 		return wire.Schedule{}, fmt.Errorf("payload of schedule %q: %w", name, err)
 	}
 	body := wire.ScheduleConfig{Queue: s.Queue, Partition: s.Partition, Cron: s.Cron, Timezone: s.Timezone, Payload: payload, Paused: s.Paused}
-	return c.askSchedule(ctx, "PUT", schedulePath(name), body)
+	return c.askSchedule(ctx, "PUT", name, "", body)
 }
 
 // GetSchedule returns a schedule with its payload. The error for an unknown name has the code wire.NotFound.
 func (c *Client) GetSchedule(ctx context.Context, name string) (wire.Schedule, error) {
-	return c.askSchedule(ctx, "GET", schedulePath(name), nil)
+	return c.askSchedule(ctx, "GET", name, "", nil)
 }
 
 // PauseSchedule stops a schedule's ticks until ResumeSchedule.
 func (c *Client) PauseSchedule(ctx context.Context, name string) (wire.Schedule, error) {
-	return c.askSchedule(ctx, "POST", schedulePath(name)+"/pause", nil)
+	return c.askSchedule(ctx, "POST", name, "/pause", nil)
 }
 
 // ResumeSchedule continues a paused schedule with its next tick.
 func (c *Client) ResumeSchedule(ctx context.Context, name string) (wire.Schedule, error) {
-	return c.askSchedule(ctx, "POST", schedulePath(name)+"/resume", nil)
+	return c.askSchedule(ctx, "POST", name, "/resume", nil)
 }
 
 // RunSchedule pushes a schedule's message now, even if it is paused. The plan limits that like any push. The call is not
 // repeated after an unknown outcome.
 func (c *Client) RunSchedule(ctx context.Context, name string) (run wire.ScheduleRun, err error) {
-	_, err = c.ask(ctx, &call{method: "POST", path: schedulePath(name) + "/run"}, &run)
+	_, err = c.ask(ctx, &call{method: "POST", path: schedulePath(name) + "/run", writes: resourceOf("schedule", "", name)}, &run)
 	return run, err
 }
 
 // DeleteSchedule deletes a schedule, and reports whether it existed.
 func (c *Client) DeleteSchedule(ctx context.Context, name string) (bool, error) {
 	var response struct{ Deleted bool }
-	_, err := c.ask(ctx, &call{method: "DELETE", path: schedulePath(name)}, &response)
+	_, err := c.ask(ctx, &call{method: "DELETE", path: schedulePath(name), writes: resourceOf("schedule", "", name)}, &response)
 	return response.Deleted, err
 }
 
@@ -77,8 +77,12 @@ func (c *Client) ListSchedules(ctx context.Context, after string, limit int) (sc
 	return page.Schedules, next, err
 }
 
-func (c *Client) askSchedule(ctx context.Context, method, path string, body any) (s wire.Schedule, err error) {
-	_, err = c.ask(ctx, &call{method: method, path: path, body: body, repeatable: true}, &s)
+func (c *Client) askSchedule(ctx context.Context, method, name, action string, body any) (s wire.Schedule, err error) {
+	k := call{method: method, path: schedulePath(name) + action, body: body, repeatable: true}
+	if method != "GET" {
+		k.writes = resourceOf("schedule", "", name)
+	}
+	_, err = c.ask(ctx, &k, &s)
 	return s, err
 }
 

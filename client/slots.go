@@ -34,11 +34,21 @@ func (s *slots) tryAcquire() bool {
 
 // acquire waits for a slot. It fails if the server responds to none of the other requests for a whole timeout.
 func (s *slots) acquire(ctx context.Context, timeout time.Duration) error {
+	ctx, stop := s.whileResponding(ctx, timeout)
+	defer stop()
+	select {
+	case s.taken <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// whileResponding returns a context for waiting behind other requests. It ends after a whole timeout without a response, or maxSlotWait.
+func (s *slots) whileResponding(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithTimeoutCause(ctx, maxSlotWait, errNoSlot)
-	defer end()
 	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	// Another goroutine checks, because leaving the select below would lose the caller's place.
+	// Another goroutine checks, because a caller that left its select would lose its place.
 	go func(seen int64) {
 		for ; sleep(ctx, timeout); seen = s.responses.Load() {
 			if s.responses.Load() == seen {
@@ -46,12 +56,7 @@ func (s *slots) acquire(ctx context.Context, timeout time.Duration) error {
 			}
 		}
 	}(s.responses.Load())
-	select {
-	case s.taken <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return ctx, end
 }
 
 func (s *slots) release(responded bool) {

@@ -24,7 +24,7 @@ type Stream struct {
 // RegisterStream creates a query or returns the one of that name. Another ConfigHash is an [*Error] with status 409
 // unless Reset is set.
 func (c *Client) RegisterStream(ctx context.Context, r wire.StreamRegistration) (*Stream, error) {
-	out, err := postStream[wire.StreamRegistered](ctx, c, "queries", r)
+	out, err := postStream[wire.StreamRegistered](ctx, c, "queries", r, resourceOf("stream", "", r.Name)...)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (c *Client) listStreams(ctx context.Context, query string) ([]wire.StreamQu
 // DeleteStream deletes a query with its state, and reports whether it existed. Its consumer group stays.
 func (c *Client) DeleteStream(ctx context.Context, name string) (bool, error) {
 	var out struct{ Deleted bool }
-	_, err := c.ask(ctx, &call{method: "DELETE", path: "/streams/v1/queries/" + url.PathEscape(name), repeatable: true}, &out)
+	_, err := c.ask(ctx, &call{method: "DELETE", path: "/streams/v1/queries/" + url.PathEscape(name), repeatable: true, writes: resourceOf("stream", "", name)}, &out)
 	return out.Deleted, err
 }
 
@@ -94,8 +94,8 @@ func (s *Stream) Claim(ctx context.Context, partitions ...uuid.UUID) (wire.Strea
 	return postStream[wire.StreamClaimed](ctx, s.c, "claim", claim)
 }
 
-func postStream[T any](ctx context.Context, c *Client, route string, body any) (out T, err error) {
-	_, err = c.ask(ctx, &call{method: "POST", path: "/streams/v1/" + route, body: body, repeatable: true}, &out)
+func postStream[T any](ctx context.Context, c *Client, route string, body any, writes ...resource) (out T, err error) {
+	_, err = c.ask(ctx, &call{method: "POST", path: "/streams/v1/" + route, body: body, repeatable: true, writes: writes}, &out)
 	return out, err
 }
 
@@ -184,7 +184,7 @@ func (c *Cycle) Commit(ctx context.Context) (result wire.CycleResult, err error)
 		return result, c.err
 	}
 	ctx, span := c.c.startSend(ctx, c.c.toTrace(c.body.Items, nil)...)
-	r, err := c.c.ask(ctx, &call{method: "POST", path: "/streams/v1/cycle", body: c.body, repeatable: true}, &result)
+	r, err := c.c.ask(ctx, &call{method: "POST", path: "/streams/v1/cycle", body: c.body, repeatable: true, writes: jobResources(c.body.Items...)}, &result)
 	if err == nil && !result.Success {
 		err = &TransactionError{Reason: "cycle_rejected", Code: result.Code, Message: result.Error, Index: -1, Unsure: r.unsure}
 	}

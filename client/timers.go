@@ -57,6 +57,17 @@ func (t *Timer) encode() (timerOp, error) {
 	return it.timerOp("schedule", t.Key, due), err
 }
 
+func timerResources(ops ...timerOp) (writes []resource) {
+	for i := range ops {
+		if op := &ops[i]; op.Key == "" {
+			writes = append(writes, jobResource(op.Queue, op.Partition, op.TransactionID))
+		} else {
+			writes = append(writes, resourceOf("timer", op.Queue, op.Key)...)
+		}
+	}
+	return writes
+}
+
 // repeatMargin is how long the server may take to store a timer after the request has timed out.
 const repeatMargin = 10 * time.Second
 
@@ -74,7 +85,7 @@ func (c *Client) Schedule(ctx context.Context, timers ...Timer) ([]wire.TimerRes
 	}
 	ctx, span := c.startSend(ctx, c.toTrace(nil, ops)...)
 	// Round selects the wall clock. The monotonic one stops while the machine is suspended.
-	results, err := c.applyTimers(ctx, &call{repeatUntil: time.Now().Round(0).Add(shortest - c.timeout - repeatMargin)}, ops)
+	results, err := c.applyTimers(ctx, &call{repeatUntil: time.Now().Round(0).Add(shortest - c.timeout - repeatMargin), writes: timerResources(ops...)}, ops)
 	span.end(err)
 	return results, err
 }
@@ -96,7 +107,7 @@ func (c *Client) applyTimers(ctx context.Context, k *call, ops []timerOp) ([]wir
 // CancelTimer reports whether it removed a pending timer, which then never fires. After false the timer may have fired.
 func (c *Client) CancelTimer(ctx context.Context, queue, key string) (bool, error) {
 	var result wire.TimerResult
-	_, err := c.ask(ctx, &call{method: "DELETE", path: timersPath(queue) + "/" + url.PathEscape(key)}, &result)
+	_, err := c.ask(ctx, &call{method: "DELETE", path: timersPath(queue) + "/" + url.PathEscape(key), writes: resourceOf("timer", queue, key)}, &result)
 	return result.Status == wire.TimerCancelled, err
 }
 

@@ -230,7 +230,8 @@ func (t *Transaction) commit(ctx context.Context, c *Client) (TransactionResult,
 
 		CancelledOffset *int64 `json:"cancelledOffset"`
 	}
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat()}, &answer)
+	writes := slices.Concat(jobResources(t.pushed...), timerResources(t.timers...), kvResources(t.kv))
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat(), writes: writes}, &answer)
 	if err != nil {
 		return TransactionResult{}, err
 	}

@@ -30,6 +30,9 @@ type call struct {
 	// repeatable says that carrying it out twice is harmless, so that it may be repeated after an unknown outcome.
 	repeatable bool
 
+	// writes lists what the call overwrites; see writeOrder.
+	writes []resource
+
 	// repeatUntil makes a call repeatable before this time.
 	repeatUntil time.Time
 
@@ -70,6 +73,11 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			return nil, err
 		}
 	}
+	done, e := c.awaitEarlierWrites(ctx, k.writes)
+	if e != nil {
+		return nil, e
+	}
+	defer done()
 	unsure := false
 	var faults, refusals streak
 	for attempts := 1; ; attempts++ {

@@ -21,8 +21,9 @@ func (c *Client) ResumeGroup(ctx context.Context, group, queue string) error {
 }
 
 func (c *Client) postToGroup(ctx context.Context, group, queue, action string) error {
-	path := "/api/v1/consumer-groups/" + url.PathEscape(cmp.Or(group, wire.QueueModeGroup)) + "/queues/" + url.PathEscape(queue)
-	_, err := c.do(ctx, &call{method: "POST", path: path + "/" + action, repeatable: true})
+	group = cmp.Or(group, wire.QueueModeGroup)
+	path := "/api/v1/consumer-groups/" + url.PathEscape(group) + "/queues/" + url.PathEscape(queue)
+	_, err := c.do(ctx, &call{method: "POST", path: path + "/" + action, repeatable: true, writes: resourceOf("group", queue, group)})
 	return err
 }
 

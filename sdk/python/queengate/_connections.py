@@ -16,6 +16,7 @@ from ._clock import time_limit
 from ._errors import invalid
 from ._slots import GENERAL_SLOTS, LEASE_SLOTS, Slots
 from ._threads import HandlerThreads
+from ._write_order import WriteOrder
 
 
 class _Resolver(AbstractResolver):
@@ -56,6 +57,8 @@ class _Pool:
         self.connector = _Connector(connect_timeout, limit=0, resolver=_Resolver(threads), **options)
         self.session = aiohttp.ClientSession(connector=self.connector, cookie_jar=aiohttp.DummyCookieJar(),
                                              timeout=aiohttp.ClientTimeout(total=None))
+        if hasattr(self.session, "_retry_connection"):  # newer releases of aiohttp repeat a DELETE whose response was lost
+            setattr(self.session, "_retry_connection", False)
         self.requests = 0
         self.closing: asyncio.Task[None] | None = None
 
@@ -67,6 +70,7 @@ class Connections:
         self.loop = asyncio.get_running_loop()
         self.general_slots = Slots(GENERAL_SLOTS)
         self.lease_slots = Slots(LEASE_SLOTS)
+        self.write_order = WriteOrder(self.general_slots)
         # The functions that close the running consumers and the open batchers.
         self.consumers: set[Callable[[], Awaitable[None]]] = set()
         self.batchers: set[Callable[[], Awaitable[None]]] = set()

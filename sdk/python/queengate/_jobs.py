@@ -9,6 +9,7 @@ from ._codec import Codec, encode_object
 from ._errors import invalid
 from ._push import Headers
 from ._transport import Transport, path
+from ._write_order import job_resource
 
 JobState = Literal["delayed", "waiting", "running", "retrying", "dead"]
 PreviousState = Literal["delayed", "waiting", "running", "retrying", "cancelled"]
@@ -58,16 +59,15 @@ def _time(text: str | None) -> datetime | None:
     return datetime.fromisoformat(text) if text else None
 
 
-def _encode_job(job: Job | str | None, offset: int | None, group: str | None, partition: str | None,
-                timer_key: str | None) -> bytes:
+def _job_ref(job: Job | str | None, offset: int | None, group: str | None, partition: str | None,
+             timer_key: str | None) -> dict[str, Any]:
     if not isinstance(job, Job):
-        return encode_object(consumerGroup=group, partition=partition, offset=offset, transactionId=job, timerKey=timer_key)
+        return dict(consumerGroup=group, partition=partition, offset=offset, transactionId=job, timerKey=timer_key)
     if (offset, group, partition, timer_key) != (None, None, None, None):
         raise invalid("a listed job has its own offset, group, partition and timer key; omit those")
     if job.timer_key:  # with its id too, it is also found once it is due
-        return encode_object(consumerGroup=job.group, partition=job.partition, transactionId=job.transaction_id,
-                             timerKey=job.timer_key)
-    return encode_object(consumerGroup=job.group, partition=job.partition, offset=job.offset)
+        return dict(consumerGroup=job.group, partition=job.partition, transactionId=job.transaction_id, timerKey=job.timer_key)
+    return dict(consumerGroup=job.group, partition=job.partition, offset=job.offset)
 
 
 class AsyncJobs:
@@ -109,13 +109,13 @@ class AsyncJobs:
 
         Pass a listed job, a transaction id, an `offset` or a `timer_key`. An id names the partition's newest job that has it.
         """
-        return bool((await self._act("retry", _encode_job(job, offset, group, partition, timer_key)))["retried"])
+        return bool((await self._act("retry", _job_ref(job, offset, group, partition, timer_key)))["retried"])
 
     async def retry_all(self, *, group: str | None = None, partition: str | None = None) -> int:
         """Ends all retry delays of a group, and returns how many. Delayed jobs keep their times."""
         retried, cursor = 0, None
         while True:
-            step = await self._act("retry-all", encode_object(consumerGroup=group, partition=partition, cursor=cursor))
+            step = await self._act("retry-all", dict(consumerGroup=group, partition=partition, cursor=cursor))
             retried += step["retried"]
             if not (cursor := step["nextCursor"]):
                 return retried
@@ -125,15 +125,21 @@ class AsyncJobs:
         """Cancels a job of an unordered queue for one group, and returns its previous state. Name it as in `retry`.
 
         A running job loses its lease. Raises with status 409 if the job has otherwise finished. A delayed job, also of an
-        ordered queue, is deleted for all groups, so a repeat fails.
+        ordered queue, is deleted for all groups. After an unknown outcome, only a cancel by offset is retried. An id or a
+        timer key may name another job by then.
         """
-        result = await self._act("cancel", _encode_job(job, offset, group, partition, timer_key))
+        result = await self._act("cancel", _job_ref(job, offset, group, partition, timer_key))
         return cast(PreviousState, result["previousState"])
 
     async def _page(self, **query: object) -> Any:
         return (await self._transport.request("GET", path("jobs", queue=self._queue, **query))).body
 
-    async def _act(self, action: str, body: bytes) -> Any:
+    async def _act(self, action: str, ref: dict[str, Any]) -> Any:
         target = path("queues", self._queue, "jobs", action)
+        writes = [job_resource(self._queue, ref["partition"], ref["transactionId"])] if ref.get("transactionId") else []
+        if ref.get("timerKey"):
+            writes.append(("timer", self._queue, ref["timerKey"]))
         # A repeated retry could end the delay after the job's next failure too.
-        return (await self._transport.request("POST", target, body, repeatable=action == "cancel")).body
+        repeatable = action == "cancel" and ref.get("offset") is not None
+        async with self._transport.in_order(writes):
+            return (await self._transport.request("POST", target, encode_object(**ref), repeatable=repeatable)).body

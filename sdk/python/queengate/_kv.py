@@ -12,6 +12,7 @@ from ._clock import now, sleep
 from ._codec import encode_array, encode_object, encode_payload
 from ._errors import Duration, LockError, seconds
 from ._transport import Response, Transport
+from ._write_order import Resource, kv_resources
 
 
 @dataclass(frozen=True)
@@ -67,7 +68,7 @@ class AsyncKV:
 
     async def delete(self, key: str, *, expect: int | None = None) -> WriteResult:
         """Deletes a key. The result is false if it was absent or had another version than `expect`."""
-        return await self._write(expect is None, op="delete", key=key, expect=expect)
+        return await self._write(False, op="delete", key=key, expect=expect)
 
     async def incr(self, key: str, delta: float = 1, *, ttl: Duration | None, min: float | None = None,
                    max: float | None = None) -> WriteResult:
@@ -89,7 +90,8 @@ class AsyncKV:
         return (await _operate(self._transport, "kv", repeatable, ns=self.namespace, **operation)).body
 
     async def _write(self, repeatable: bool, **operation: object) -> WriteResult:
-        result = await self._run(repeatable, **operation)
+        async with self._transport.in_order(kv_resources({"ns": self.namespace, **operation})):
+            result = await self._run(repeatable, **operation)
         return WriteResult(result["applied"], self._value(result), result["version"], result.get("reason"))
 
     def _value(self, row: Mapping[str, Any]) -> Any:
@@ -110,6 +112,8 @@ class AsyncLock:
         self._wait = wait
         self._permits = permits
         self._permit: dict[str, Any] | None = None
+        # A release waits for these, because they change the token. They do not wait for each other, since one may hang.
+        self._renewals: set[Resource] = set()
 
     @property
     def token(self) -> int:
@@ -131,15 +135,21 @@ class AsyncLock:
 
     async def renew(self) -> None:
         """Restarts the TTL. Raises LockError if the lock has expired."""
-        response = await self._run("renew", ttlSeconds=self._ttl, **self._identity())
+        self._renewals.add(renewal := ("renewal", object()))
+        try:
+            async with self._transport.in_order([renewal]):
+                response = await self._run("renew", ttlSeconds=self._ttl, **self._identity())
+        finally:
+            self._renewals.remove(renewal)
         if not response.body["renewed"]:
             raise self._lost()
         self._permit = response.body
 
     async def release(self) -> None:
         """Gives the lock up. Raises LockError if it had expired, because another owner may have held it since."""
-        permit = self._permit
-        response = await self._run("release", **self._identity())
+        async with self._transport.in_order(list(self._renewals)):
+            permit = self._permit
+            response = await self._run("release", **self._identity())
         if self._permit is permit:
             self._permit = None
         if not response.body["released"] and not response.unsure:

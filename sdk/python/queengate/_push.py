@@ -9,7 +9,7 @@ import math
 import os
 import threading
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from datetime import datetime, timezone
@@ -24,6 +24,7 @@ from ._fork import detect_fork, reset_after_fork
 from ._retry import Retry
 from ._tracing import Span
 from ._transport import Response, Transport
+from ._write_order import Resource, job_resource
 
 T = TypeVar("T")
 Headers = Mapping[str, str]
@@ -63,6 +64,12 @@ class EncodedItem(NamedTuple):
     """It is the timer operation `push`, which the server deduplicates by the id."""
     unique: bool = False
     """It has `dedup_until` and no delay."""
+    resource: Resource | None = None
+    """Its job id or timer key. A generated id is left out, because no other call can write it."""
+
+
+def resources_of(items: Sequence[EncodedItem]) -> list[Resource]:
+    return [item.resource for item in items if item.resource]
 
 
 def _new_id() -> str:
@@ -71,12 +78,12 @@ def _new_id() -> str:
     return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-{'89ab'[int(digits[16], 16) % 4]}{digits[17:20]}-{digits[20:]}"
 
 
-def encode_message(transaction_id: str, own: Headers | None, traced: Headers | None, **members: object) -> EncodedItem:
+def encode_message(transaction_id: str, resource: Resource | None, own: Headers | None, traced: Headers | None,
+                   **members: object) -> EncodedItem:
     """Encodes an item or a timer. `traced` is the application's `own` headers plus those of the trace."""
     body = encode_object(headers=dict(traced) if traced else None, **members)
-    if traced is own:
-        return EncodedItem(transaction_id, body)
-    return EncodedItem(transaction_id, body, functools.partial(encode_object, headers=dict(own) if own else None, **members))
+    untraced = None if traced is own else functools.partial(encode_object, headers=dict(own) if own else None, **members)
+    return EncodedItem(transaction_id, body, untraced, resource=resource)
 
 
 def untraced_request(member: str, item: EncodedItem) -> Callable[[], bytes] | None:
@@ -92,6 +99,7 @@ def encode_item(queue: str, payload: bytes, partition: str | None, transaction_i
                 dedup_until: DedupUntil | None = None, replace: bool = False) -> EncodedItem:
     if dedup_until not in (None, "started", "finished"):
         raise invalid('dedup_until must be "started" or "finished"')
+    resource = job_resource(queue, partition, transaction_id) if transaction_id else None
     if not transaction_id:  # the server would give an empty id a new value on every attempt
         if dedup_until or replace:
             raise invalid("dedup_until and replace need a transaction_id")
@@ -99,14 +107,14 @@ def encode_item(queue: str, payload: bytes, partition: str | None, transaction_i
     if delay is None and at is None:
         if replace:
             raise invalid("replace needs delay or at")
-        item = encode_message(transaction_id, headers, traced, queue=queue, partition=partition, transactionId=transaction_id,
-                              payload=payload, dedupUntil=dedup_until)
+        item = encode_message(transaction_id, resource, headers, traced, queue=queue, partition=partition,
+                              transactionId=transaction_id, payload=payload, dedupUntil=dedup_until)
         return item._replace(unique=True) if dedup_until else item
     if at is not None and not (delay is None and isinstance(at, datetime) and at.tzinfo):
         raise invalid("a delayed push needs either delay, or a datetime with a time zone as at")
     op = "pushUnique" if dedup_until or replace else "push"  # older servers refuse that name, instead of ignoring the options
     return encode_message(
-        transaction_id, headers, traced, op=op, queue=queue, partition=partition, txn=transaction_id,
+        transaction_id, resource, headers, traced, op=op, queue=queue, partition=partition, txn=transaction_id,
         dedupUntil=dedup_until, replace=replace or None,
         payload=base64.b64encode(payload).decode(), runAt=at and at.astimezone(timezone.utc).isoformat(),
         delayMs=None if delay is None else math.ceil(seconds(delay, "delay") * 1000))._replace(delayed=True)
@@ -226,6 +234,16 @@ async def send_items(transport: Transport, items: Sequence[EncodedItem], retry: 
 async def push_all(transport: Transport, items: Sequence[EncodedItem], retry: Retry | None = None) -> list[PushResult]:
     """Pushes items, and raises unless all were stored. Without `retry`, each request has a budget of its own."""
     return require_stored(await Pusher(transport, 10_000, isolate_invalid=False).push(items, retry))
+
+
+async def after_earlier_writes(transport: Transport, items: Sequence[EncodedItem], push: Callable[[], Awaitable[T]]) -> T:
+    """Calls `push` after the client's earlier writes to the items' ids."""
+    try:
+        async with transport.in_order(resources_of(items)):
+            return await push()
+    except QueengateError as error:
+        error.transaction_ids = [item.transaction_id for item in items]
+        raise
 
 
 def require_stored(results: list[PushResult]) -> list[PushResult]:
@@ -366,7 +384,10 @@ class AsyncBatcher(Generic[T]):
                         await self._send_now.wait()
             items = self._pusher.first_request([item for item, _, _ in islice(self._buffer, self._batch_size())])
             try:
-                results = await self._pusher.push(items)
+                async with self._transport.in_order(resources_of(items)):
+                    results = await self._pusher.push(items)
+            except QueengateError as error:
+                results = _failed(items, error)
             except Exception as error:  # a response of the wrong shape must not leave flush waiting forever
                 results = _failed(items, UnavailableError(repr(error), code="connection_failed", outcome="unknown"))
             self._report(results)

@@ -23,7 +23,7 @@ from ._handler import check_payload
 from ._jobs import AsyncJobs
 from ._kv import AsyncKV, AsyncLock
 from ._lease import Ack, Delivery, split_leases
-from ._push import AsyncBatcher, DedupUntil, Headers, Item, encode_item, push_all, untraced_request
+from ._push import AsyncBatcher, DedupUntil, Headers, Item, after_earlier_writes, encode_item, push_all, untraced_request
 from ._run import Run
 from ._schedules import AsyncSchedules
 from ._settings import QueueSettings, decode_settings, encode_settings
@@ -97,7 +97,7 @@ class AsyncQueue(Generic[T]):
         with self._transport.tracer.send([(self.name, partition, headers)]) as span:
             item = encode_item(self.name, self._encode_payload(data), partition, transaction_id, headers, span.inject(headers),
                                delay, at, dedup_until, replace)
-            result = await push_one(self._transport, self.name, item)
+            result = await after_earlier_writes(self._transport, [item], lambda: push_one(self._transport, self.name, item))
             span.set_message_id(result.message_id)
             return result
 
@@ -110,7 +110,7 @@ class AsyncQueue(Generic[T]):
             encoded = [encode_item(self.name, payload, partition, transaction_id, headers, span.inject(headers), *options)
                        for payload, partition, transaction_id, headers, options in copies]
             copies.clear()
-            return await push_all(self._transport, encoded)
+            return await after_earlier_writes(self._transport, encoded, lambda: push_all(self._transport, encoded))
 
     def batcher(self, *, max_items: int = 100, linger: Duration = 0.01, max_buffered: int = 1000) -> AsyncBatcher[T]:
         """Returns a batcher that pushes when it has `max_items` messages, or after `linger`."""
@@ -196,15 +196,21 @@ class AsyncQueue(Generic[T]):
         """
         with self._transport.tracer.send([(self.name, partition, headers)]) as span:
             wait = timer_delay(delay, at)
+            repeat_until = time.time() + wait - _REPEAT_MARGIN
             timer = encode_timer(self.name, key, self._encode_payload(data), wait, at, partition, transaction_id, headers,
                                  span.inject(headers))
-            await self._transport.request("POST", "timers", encode_object(operations=encode_array([timer.body])),
-                                          repeatable=False, repeat_until=time.time() + wait - _REPEAT_MARGIN,
-                                          untraced=untraced_request("operations", timer))
+            async with self._transport.in_order([("timer", self.name, key)]):
+                await self._transport.request("POST", "timers", encode_object(operations=encode_array([timer.body])),
+                                              repeatable=False, repeat_until=repeat_until,
+                                              untraced=untraced_request("operations", timer))
 
     async def cancel_timer(self, key: str) -> bool:
-        """Cancels a timer. Returns False if it was not pending, in which case it may have fired."""
-        response = await self._transport.request("DELETE", path("timers", self.name, key))
+        """Cancels a timer. Returns False if it was not pending, in which case it may have fired.
+
+        It is not retried after an unknown outcome, because the repeat would return False for a timer that it has cancelled.
+        """
+        async with self._transport.in_order([("timer", self.name, key)]):
+            response = await self._transport.request("DELETE", path("timers", self.name, key), repeatable=False)
         return bool(response.body["status"] == "cancelled")
 
     async def timer(self, key: str) -> Timer[T] | None:
@@ -277,7 +283,8 @@ class AsyncQueue(Generic[T]):
                 raise invalid("retain_completed must be positive; completed_retention=0 keeps completed messages")
             retention_enabled, completed_retention = True, retain_completed
         body = encode_object(queue=self.name, mode="merge", options=encode_settings(locals()))
-        options = (await self._transport.request("POST", "configure", body)).body["options"]
+        async with self._transport.in_order([("queue", self.name)]):
+            options = (await self._transport.request("POST", "configure", body)).body["options"]
         if unordered and not options.get("unordered"):
             raise invalid("this server has no unordered queues; upgrade it", outcome="unknown")
         if rate_limit and not options.get("rateLimit"):
@@ -310,7 +317,8 @@ class AsyncQueue(Generic[T]):
 
     async def _post_to_group(self, group: str | None, action: str) -> None:
         name = "__QUEUE_MODE__" if group is None else group
-        await self._transport.request("POST", path("consumer-groups", name, "queues", self.name, action))
+        async with self._transport.in_order([("group", self.name, name)]):
+            await self._transport.request("POST", path("consumer-groups", name, "queues", self.name, action))
 
     def _encode_payload(self, data: T) -> bytes:
         return encode_payload(self._transport.codec, self._encode(data))

@@ -49,7 +49,8 @@ class AsyncSchedules:
         """
         body = encode_object(queue=queue, partition=partition, cron=cron, timezone=timezone, paused=paused,
                              payload=encode_payload(self._transport.codec, data))
-        return await self._request("PUT", path("schedules", name), body)
+        async with self._transport.in_order([("schedule", name)]):
+            return await self._request("PUT", path("schedules", name), body)
 
     async def get(self, name: str) -> Schedule | None:
         """Returns a schedule with its payload, or None."""
@@ -72,23 +73,27 @@ class AsyncSchedules:
 
     async def pause(self, name: str) -> Schedule:
         """Stops the ticks until `resume`."""
-        return await self._request("POST", path("schedules", name, "pause"))
+        async with self._transport.in_order([("schedule", name)]):
+            return await self._request("POST", path("schedules", name, "pause"))
 
     async def resume(self, name: str) -> Schedule:
         """Continues a paused schedule with its next tick."""
-        return await self._request("POST", path("schedules", name, "resume"))
+        async with self._transport.in_order([("schedule", name)]):
+            return await self._request("POST", path("schedules", name, "resume"))
 
     async def run(self, name: str) -> str:
         """Pushes the schedule's message now, even if it is paused, and returns its transaction id.
 
         The plan limits that like any push. It is not retried after an unknown outcome.
         """
-        response = await self._transport.request("POST", path("schedules", name, "run"), repeatable=False)
+        async with self._transport.in_order([("schedule", name)]):
+            response = await self._transport.request("POST", path("schedules", name, "run"), repeatable=False)
         return str(response.body["transactionId"])
 
     async def delete(self, name: str) -> bool:
         """Deletes a schedule. Returns False if it did not exist."""
-        return bool((await self._transport.request("DELETE", path("schedules", name), repeatable=False)).body["deleted"])
+        async with self._transport.in_order([("schedule", name)]):
+            return bool((await self._transport.request("DELETE", path("schedules", name), repeatable=False)).body["deleted"])
 
     async def _request(self, method: str, target: str, body: bytes | None = None) -> Schedule:
         return self._schedule((await self._transport.request(method, target, body)).body)

@@ -3,6 +3,7 @@
 import asyncio
 import math
 from collections import OrderedDict
+from collections.abc import Callable
 
 from ._clock import call_later, now
 from ._errors import UnavailableError
@@ -30,22 +31,27 @@ class Slots:
         if self._free:
             self._free -= 1
             return
-        arrived, woken = now(), asyncio.Event()
+        woken = asyncio.Event()
         self._waiting[woken] = None
         try:
-            while woken in self._waiting:
-                timer = call_later(self._time_left(arrived, timeout), woken.set)
-                try:
-                    await woken.wait()
-                finally:
-                    timer.cancel()
-                woken.clear()
+            await self.wait_while(lambda: woken in self._waiting, woken, timeout)
         except BaseException:
             if woken in self._waiting:
                 del self._waiting[woken]
             else:
                 self.release()
             raise
+
+    async def wait_while(self, blocked: Callable[[], bool], woken: asyncio.Event, timeout: float) -> None:
+        """Waits behind other requests, and raises if they get no response. Set `woken` when `blocked` may have changed."""
+        arrived = now()
+        while blocked():
+            timer = call_later(self._time_left(arrived, timeout), woken.set)
+            try:
+                await woken.wait()
+            finally:
+                timer.cancel()
+            woken.clear()
 
     def release(self, status: int = 0) -> None:
         """Frees a slot. `status` is that of its request's response, if it got one."""

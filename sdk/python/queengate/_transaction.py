@@ -12,9 +12,10 @@ from ._delivery import BaseMessage, lease_retry, settle
 from ._errors import Duration, LeaseLostError, QueengateError, TransactionError, invalid, seconds
 from ._kv import expiry
 from ._lease import Ack, Delivery, settling
-from ._push import DedupUntil, EncodedItem, Headers, encode_item, encode_message
+from ._push import DedupUntil, EncodedItem, Headers, encode_item, encode_message, resources_of
 from ._tracing import Outgoing
 from ._transport import Response, Transport
+from ._write_order import Resource, kv_resources
 
 T = TypeVar("T")
 Builder = TypeVar("Builder", bound="TransactionBuilder")
@@ -49,8 +50,8 @@ def encode_timer(queue: str, key: str, payload: bytes, delay: float, at: datetim
     """A time is also sent as a delay, because servers up to 0.6.0 ignore a schedule's runAt."""
     txn = transaction_id or str(uuid.uuid4())
     return encode_message(
-        txn, headers, traced, op="schedule", queue=queue, timerKey=key, delayMs=math.ceil(delay * 1000),
-        runAt=at and at.astimezone(timezone.utc).isoformat(),
+        txn, ("timer", queue, key), headers, traced, op="schedule", queue=queue, timerKey=key,
+        delayMs=math.ceil(delay * 1000), runAt=at and at.astimezone(timezone.utc).isoformat(),
         txn=txn, payload=base64.b64encode(payload).decode(), partition=partition)
 
 
@@ -75,6 +76,7 @@ class TransactionBuilder:
         self._generated_ids: set[str] = set()
         self._acks = [Ack(delivery)] if delivery else []
         self._kv: list[bytes] = []
+        self._kv_writes: list[Resource] = []
         self._markers: set[int] = set()  # positions in _kv
         self._marker_value = encode_payload(JSON, str(uuid.uuid4()))  # identifies our markers after a lost response
         self._timers: list[EncodedItem] = []
@@ -141,7 +143,8 @@ class TransactionBuilder:
         """Cancels a timer if it is pending."""
         name = queue if isinstance(queue, str) else queue.name
         self._repeatable = False
-        return self._add(self._timers, EncodedItem("", encode_object(op="cancel", queue=name, timerKey=key)))
+        body = encode_object(op="cancel", queue=name, timerKey=key)
+        return self._add(self._timers, EncodedItem("", body, resource=("timer", name, key)))
 
     def _encode(self, queue: str | AnyQueue[T], data: T) -> tuple[str, bytes]:
         if isinstance(queue, str):
@@ -155,6 +158,7 @@ class TransactionBuilder:
 
     def _write(self: Builder, required: bool, **operation: object) -> Builder:
         self._repeatable = False
+        self._kv_writes += kv_resources(operation)
         return self._add(self._kv, encode_object(required=required, **operation))
 
     def _add(self: Builder, steps: list[T], step: T) -> Builder:
@@ -178,8 +182,9 @@ class TransactionBuilder:
 
     async def _send(self) -> None:
         traced = any(item.untraced for item in self._pushes + self._timers)
+        writes = resources_of(self._pushes + self._timers) + self._kv_writes
         try:
-            async with settling(self._acks) as acks:
+            async with self._transport.in_order(writes, under_lease=bool(self._acks)), settling(self._acks) as acks:
                 response = await self._transport.request(
                     "POST", "transaction", self._body(acks), repeatable=self._repeatable or bool(self._markers),
                     retry=lease_retry(self._transport, (ack.delivery.lease for ack in acks)),

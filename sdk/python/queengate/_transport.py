@@ -8,8 +8,8 @@ import math
 import re
 import ssl
 import time
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from email.utils import parsedate_to_datetime
@@ -30,6 +30,7 @@ from ._slots import Slots
 from ._threads import HandlerThreads
 from ._tracing import Tracer
 from ._version import __version__
+from ._write_order import Resource
 
 AsyncKey = str | Callable[[], str | Awaitable[str]]
 E = TypeVar("E", bound=QueengateError)
@@ -166,6 +167,15 @@ class Transport:
 
     def _log_retry(self, error: QueengateError) -> None:
         self.log.info("request failed; will retry: %s", error)
+
+    def in_order(self, writes: Sequence[Resource], *, under_lease: bool = False) -> AbstractAsyncContextManager[None]:
+        """Starts its block once the client's earlier calls that write the same resources have ended.
+
+        In an outage, the wait lasts about as long as the call's own attempts would have, and then raises.
+        """
+        if not writes:
+            return nullcontext()
+        return self.connections().write_order.hold(writes, math.inf if under_lease else self._timeout + self._retry_for)
 
     async def request(self, method: str, target: str, body: bytes | None = None, *, repeatable: bool = True,
                       wait: float = 0, lease_slot: bool = False, retry: Retry | None = None,

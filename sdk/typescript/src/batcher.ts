@@ -3,7 +3,7 @@ import type { Codec } from './codec.js';
 import { integer, invalidArgument, PushError, type PushFailure } from './errors.js';
 import { PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { checkOptions } from './options.js';
-import { type EncodedItem, encodeItem, store } from './push.js';
+import { type EncodedItem, encodeItem, storeInOrder } from './push.js';
 import type { Span } from './tracing/span.js';
 import type { CallOptions, Transport } from './transport.js';
 
@@ -71,9 +71,9 @@ export class Batcher<T> {
     if (this.#closed) throw invalidArgument('the batcher is closed');
     checkOptions(options, ...PUSH_OPTIONS);
     const span = this.#transport.tracer()?.send(this.#queue, [options]);
-    const { transactionId, json, untraced, delayed, unique } = this.#encode(data, options, span);
+    const { transactionId, json, untraced, delayed, unique, resource } = this.#encode(data, options, span);
     const result = new Promise<PushResult | PushFailure>((resolve) => {
-      this.#waiting.push({ transactionId, json, untraced, delayed, unique, resolve });
+      this.#waiting.push({ transactionId, json, untraced, delayed, unique, resource, resolve });
     });
     if (span) void result.then((done) => (done.status === 'failed' ? span.fail(done.error) : span.end(done)));
     this.#added++;
@@ -121,7 +121,7 @@ export class Batcher<T> {
     while (this.#waiting.length > 0) {
       const batch = this.#nextBatch();
       const send = () =>
-        store(this.#transport, batch, {
+        storeInOrder(this.#transport, batch, {
           signal: this.#signal,
           isolate: true,
           onLimit: (items) => (this.#maxItems = Math.max(1, Math.min(this.#maxItems, items))),

@@ -38,7 +38,9 @@ export class Queengate {
   async transaction(build: BuildTransaction, options: CallOptions = {}): Promise<TransactionResult> {
     checkOptions(options, 'signal');
     const transaction = new Transaction(this.#transport.tracer());
-    await build(transaction);
+    const built = build(transaction);
+    // A needless await would let the next call to the same id overtake this one.
+    if (built !== undefined && built !== transaction) await Promise.resolve(built);
     return transaction.commit(this.#transport, options);
   }
 }

@@ -2,6 +2,7 @@ import { encode, payloadTexts } from './codec.js';
 import { checkOptions, signalOf } from './options.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { jobResource, resource } from './write-order.js';
 
 export type JobState = 'delayed' | 'waiting' | 'running' | 'retrying' | 'dead';
 
@@ -58,7 +59,7 @@ export interface JobFilter extends CallOptions {
   partition?: string;
 }
 
-function encodeRef(job: Partial<Job>): string {
+function toWire(job: Partial<Job>): wire.JobRef {
   // A misspelt group or partition would name another job. Only a listed job may have more members.
   if (job.state === undefined) checkOptions(job, 'group', 'partition', 'offset', 'transactionId', 'timerKey');
   const { group, partition, offset, transactionId, timerKey } = job;
@@ -66,7 +67,7 @@ function encodeRef(job: Partial<Job>): string {
   const name = offset === undefined || timerKey !== undefined ? { transactionId, timerKey } : { offset };
   // A list shows the default group even if nobody reads the queue. Naming it in a cancel would make it a reader.
   const consumerGroup = job.state !== undefined && group === '__QUEUE_MODE__' ? undefined : group;
-  return encode<wire.JobRef>({ consumerGroup, partition, ...name });
+  return { consumerGroup, partition, ...name };
 }
 
 /** The jobs of a queue. Reading them needs the scope `read` or `admin`, and changing them `consume` or `admin`. */
@@ -119,7 +120,7 @@ export class Jobs {
 
   /** Makes a retrying or delayed job due. It resolves to false if it has no delay, and rejects with 409 if finished. */
   async retry(job: JobRef, options: CallOptions = {}): Promise<boolean> {
-    return (await this.#act<wire.JobRetried>('retry', encodeRef(job), signalOf(options))).retried;
+    return (await this.#act<wire.JobRetried>('retry', toWire(job), signalOf(options))).retried;
   }
 
   /** Ends all retry delays of a group, and returns how many. Delayed jobs keep their times. */
@@ -127,7 +128,7 @@ export class Jobs {
     checkOptions(filter, 'group', 'partition', 'signal');
     const request: wire.RetryAllRequest = { consumerGroup: filter.group, partition: filter.partition };
     for (let retried = 0; ;) {
-      const step = await this.#act<wire.JobsRetried>('retry-all', encode(request), filter.signal);
+      const step = await this.#act<wire.JobsRetried>('retry-all', request, filter.signal);
       retried += step.retried;
       if (step.nextCursor === null) return retried;
       request.cursor = step.nextCursor;
@@ -137,13 +138,13 @@ export class Jobs {
   /**
    * Cancels a job of an unordered queue for one group, and returns its previous state. A running job loses its lease.
    * It rejects with 409 if the job has otherwise finished. A delayed job, also of an ordered queue, is deleted for all
-   * groups, so a repeat fails.
+   * groups. After an unknown outcome, only a cancel by offset is retried. An id or a key may name another job by then.
    */
   async cancel(
     job: JobRef,
     options: CallOptions = {},
   ): Promise<'delayed' | 'waiting' | 'running' | 'retrying' | 'cancelled'> {
-    return (await this.#act<wire.JobCancelled>('cancel', encodeRef(job), signalOf(options))).previousState;
+    return (await this.#act<wire.JobCancelled>('cancel', toWire(job), signalOf(options))).previousState;
   }
 
   #page(filter: JobFilter, more: Record<string, string | number | undefined>) {
@@ -152,9 +153,18 @@ export class Jobs {
     return this.transport.send<wire.JobPage>({ method: 'GET', path: '/jobs', query, signal: filter.signal });
   }
 
-  async #act<T>(action: string, body: string, signal: AbortSignal | undefined): Promise<T> {
+  async #act<T>(
+    action: string,
+    request: wire.JobRef & wire.RetryAllRequest,
+    signal: AbortSignal | undefined,
+  ): Promise<T> {
     const path = `/queues/${segment(this.queue)}/jobs/${action}`;
+    const { partition, offset, transactionId, timerKey } = request;
+    const writes = timerKey ? [resource('timer', this.queue, timerKey)] : [];
+    if (transactionId) writes.push(jobResource(this.queue, partition, transactionId));
     // A repeated retry could end the delay after the job's next failure too.
-    return (await this.transport.send<T>({ method: 'POST', path, body, repeatable: action === 'cancel', signal })).body;
+    const repeatable = action === 'cancel' && offset !== undefined;
+    const body = encode(request);
+    return (await this.transport.send<T>({ method: 'POST', path, body, repeatable, writes, signal })).body;
   }
 }

@@ -3,6 +3,7 @@ import { checkOptions } from './options.js';
 import { seconds } from './time.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { resource } from './write-order.js';
 
 export interface PutOptions extends CallOptions {
   /** Rounded up to seconds. `Infinity` keeps the key forever. */
@@ -32,6 +33,11 @@ export type KVWrite<T> =
 
 export function expiry({ ttlMs }: { ttlMs: number }): Pick<wire.KVOperation, 'forever' | 'ttlSeconds'> {
   return ttlMs === Infinity ? { forever: true } : { ttlSeconds: seconds('ttlMs', ttlMs) };
+}
+
+/** Returns undefined for reads, counters and conditional writes, which cannot overwrite a newer value. */
+export function kvResource({ op, ns, key = '', expect }: wire.KVOperation): string | undefined {
+  return (op === 'put' || op === 'delete') && expect === undefined ? resource('kv', ns, key) : undefined;
 }
 
 /** One namespace of the key-value store. Writes are not retried after an unknown outcome. */
@@ -88,6 +94,8 @@ export class KV<T = unknown> {
 
   #run(operation: Omit<wire.KVOperation, 'ns'>, options?: CallOptions): Promise<wire.KVResult> {
     const json = encode<wire.KVOperation>({ ...operation, ns: this.namespace });
-    return this.transport.operate('/kv', json, operation.op.startsWith('get'), options);
+    const written = kvResource({ ...operation, ns: this.namespace });
+    const call = { signal: options?.signal, writes: written ? [written] : [] };
+    return this.transport.operate('/kv', json, operation.op.startsWith('get'), call);
   }
 }

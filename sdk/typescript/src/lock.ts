@@ -3,6 +3,7 @@ import { checkOptions } from './options.js';
 import { seconds } from './time.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { resource } from './write-order.js';
 
 export interface LockOptions extends CallOptions {
   /** The lock expires after this time unless it is renewed. Rounded up to seconds. */
@@ -22,6 +23,8 @@ function send(transport: Transport, operation: wire.LockOperation, options?: Cal
 /** A held lock. It can expire while its holder is stalled, so protect writes with `Transaction.guard` or `token`. */
 export class Lock {
   #held: wire.LockResult;
+  /** A release waits for these, because they change the token. They do not wait for each other, since one may hang. */
+  readonly #renewals = new Set<string>();
 
   private constructor(
     private readonly transport: Transport,
@@ -57,15 +60,21 @@ export class Lock {
     checkOptions(options, 'signal');
     const { name, owner, ttlSeconds, token } = this;
     const operation = { op: 'renew', name, owner, ttlSeconds, token, slot: this.#held.slot } as const;
-    const result = await send(this.transport, operation, options);
-    if (!result.reason) this.#held = result;
-    return !result.reason;
+    const renewal = resource('renewal', crypto.randomUUID());
+    this.#renewals.add(renewal);
+    return this.transport.inOrder({ writes: [renewal] }, async () => {
+      const result = await send(this.transport, operation, options).finally(() => this.#renewals.delete(renewal));
+      if (!result.reason) this.#held = result;
+      return !result.reason;
+    });
   }
 
   /** Resolves to false if the lock was already lost. */
   async release(options?: CallOptions): Promise<boolean> {
     checkOptions(options, 'signal');
-    const { name, token } = this;
-    return !(await send(this.transport, { op: 'release', name, token, slot: this.#held.slot }, options)).reason;
+    return this.transport.inOrder({ writes: [...this.#renewals], signal: options?.signal }, async () => {
+      const { name, token } = this;
+      return !(await send(this.transport, { op: 'release', name, token, slot: this.#held.slot }, options)).reason;
+    });
   }
 }

@@ -5,6 +5,7 @@ import { Retry } from './retry.js';
 import { sleep } from './time.js';
 import { type Call, type CallOptions, invalidResponse, type Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { jobResource } from './write-order.js';
 
 /** The most timer operations that one request may have. */
 const MAX_DELAYED_ITEMS = 256;
@@ -14,6 +15,8 @@ export interface Encoded {
   json: string;
   /** Encodes it without the added trace headers, if it has any. */
   untraced?: () => string;
+  /** Its job id or timer key. A generated id is left out, because no other call can write it. */
+  resource?: string;
 }
 
 /** Encodes a message with the headers of `traced`, which are the application's `own` plus those of the trace. */
@@ -65,6 +68,7 @@ export function encodeItem<T>(
     throw invalidArgument('dedupUntil and replace need a transactionId');
   // The server would give an empty id a new value on every attempt.
   const transactionId = options.transactionId || crypto.randomUUID();
+  const resource = options.transactionId ? jobResource(queue, partition, transactionId) : undefined;
   const payload = encode(data, codec);
   const due = dueTime(options);
   if (due) {
@@ -81,14 +85,14 @@ export function encodeItem<T>(
       replace,
     } as const;
     const encoded = encodeMessage(options, traced, (headers) => encode<wire.TimerOperation>({ ...timer, headers }));
-    return { transactionId, delayed: true, ...encoded };
+    return { transactionId, resource, delayed: true, ...encoded };
   }
   if (replace) throw invalidArgument('replace needs delayMs or at');
   const { json, untraced } = encodeMessage(options, traced, (headers) => {
     const fields = encode<wire.PushItem>({ queue, partition, transactionId, headers, dedupUntil });
     return `${fields.slice(0, -1)},"payload":${payload}}`;
   });
-  return { transactionId, json, untraced, unique };
+  return { transactionId, resource, json, untraced, unique };
 }
 
 export interface StoreOptions extends CallOptions {
@@ -244,9 +248,21 @@ export async function store(
   return items.map((item) => results.get(item) as PushResult | PushFailure);
 }
 
-/** Like `store`, but throws unless every item was stored. */
-export async function push(transport: Transport, items: EncodedItem[], options: StoreOptions): Promise<PushResult[]> {
-  return requireStored(await store(transport, items, options));
+export function resourcesOf(operations: Encoded[]): string[] {
+  return operations.map(({ resource }) => resource).filter((resource) => resource !== undefined);
+}
+
+/** Like `store`, after the client's earlier writes to the items' ids. */
+export function storeInOrder(
+  transport: Transport,
+  items: EncodedItem[],
+  options: StoreOptions,
+): Promise<(PushResult | PushFailure)[]> {
+  return transport.inOrder(
+    { writes: resourcesOf(items), signal: options.signal },
+    () => store(transport, items, options),
+    (error) => items.map(({ transactionId }) => ({ status: 'failed', transactionId, error })),
+  );
 }
 
 /** Returns the results of a call, or throws its error. */

@@ -10,12 +10,13 @@ import { Jobs } from './jobs.js';
 import { PoppedMessage } from './message.js';
 import { checkOptions, signalOf } from './options.js';
 import { pop, type PopOptions, READ_OPTIONS, toLeases } from './pop.js';
-import { encodeItem, push } from './push.js';
+import { encodeItem, requireStored, storeInOrder } from './push.js';
 import type { SharedPushes } from './shared-pushes.js';
 import { seconds } from './time.js';
 import { Timers } from './timers.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { resource } from './write-order.js';
 
 export type QueueSettings = wire.QueueOptions;
 
@@ -77,7 +78,7 @@ export class Queue<T = unknown> {
     for (const item of items) checkOptions(item, 'data', ...PUSH_OPTIONS);
     const span = items.length > 0 ? this.#transport.tracer()?.send(this.name, items) : undefined;
     const encodeOne = (item: Item<T>) => encodeItem(this.name, item.data, item, this.payload.codec, span?.inject(item));
-    const send = () => push(this.#transport, items.map(encodeOne), options);
+    const send = () => storeInOrder(this.#transport, items.map(encodeOne), options).then(requireStored);
     return span ? span.run(send) : send();
   }
 
@@ -127,7 +128,8 @@ export class Queue<T = unknown> {
     const signal = signalOf(options);
     const settings = toSettings(changes);
     const body = encode({ queue: this.name, mode: 'merge', options: settings });
-    const call = { method: 'POST', path: '/configure', body, repeatable: true, signal } as const;
+    const writes = [resource('queue', this.name)];
+    const call = { method: 'POST', path: '/configure', body, repeatable: true, writes, signal } as const;
     const result = (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
     // The server ignores settings that it does not know, and an older one knows fewer.
     const ignored = Object.entries<unknown>(settings).find(([name, value]) => value !== undefined && !(name in result));
@@ -161,13 +163,15 @@ export class Queue<T = unknown> {
     checkOptions(options, 'group', 'signal');
     const { group = '__QUEUE_MODE__', signal } = options;
     const path = `/consumer-groups/${segment(group)}/queues/${segment(this.name)}/${action}`;
-    await this.#transport.send({ method: 'POST', path, repeatable: true, signal });
+    const writes = [resource('group', this.name, group)];
+    await this.#transport.send({ method: 'POST', path, repeatable: true, writes, signal });
   }
 
   /** Deletes the queue with its messages, groups, timers and dead letters. */
   async delete(options: CallOptions = {}): Promise<void> {
     const signal = signalOf(options);
     const path = `/resources/queues/${segment(this.name)}`;
-    await this.#transport.send({ method: 'DELETE', path, repeatable: true, signal });
+    const writes = [resource('queue', this.name)];
+    await this.#transport.send({ method: 'DELETE', path, repeatable: true, writes, signal });
   }
 }

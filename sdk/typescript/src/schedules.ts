@@ -3,6 +3,7 @@ import { QueengateError } from './errors.js';
 import { checkOptions, signalOf } from './options.js';
 import { type Call, type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { resource } from './write-order.js';
 
 export interface ScheduleConfig {
   queue: string;
@@ -41,6 +42,7 @@ function toSchedule({ nextTimes, lastResult, ...rest }: wire.Schedule): Schedule
 }
 
 const pathOf = (name: string): string => `/schedules/${segment(name)}`;
+const change = (name: string, action = '') => ({ path: pathOf(name) + action, writes: [resource('schedule', name)] });
 
 /** Recurring schedules, which push a message at each tick of a cron expression. Changes need the scope `admin`. */
 export class Schedules {
@@ -53,7 +55,7 @@ export class Schedules {
     const { queue, partition, cron, timezone, paused, data, signal } = config;
     const fields = encode<Omit<wire.ScheduleConfig, 'payload'>>({ queue, partition, cron, timezone, paused });
     const body = `${fields.slice(0, -1)},"payload":${encode(data)}}`;
-    return this.#send({ method: 'PUT', path: pathOf(name), body, signal });
+    return this.#send({ method: 'PUT', ...change(name), body, signal });
   }
 
   /** Returns a schedule with its payload, or null. */
@@ -84,12 +86,12 @@ export class Schedules {
 
   /** Stops the ticks until `resume`. */
   async pause(name: string, options: CallOptions = {}): Promise<Schedule> {
-    return this.#send({ method: 'POST', path: `${pathOf(name)}/pause`, signal: signalOf(options) });
+    return this.#send({ method: 'POST', ...change(name, '/pause'), signal: signalOf(options) });
   }
 
   /** Continues a paused schedule with its next tick. */
   async resume(name: string, options: CallOptions = {}): Promise<Schedule> {
-    return this.#send({ method: 'POST', path: `${pathOf(name)}/resume`, signal: signalOf(options) });
+    return this.#send({ method: 'POST', ...change(name, '/resume'), signal: signalOf(options) });
   }
 
   /**
@@ -97,14 +99,14 @@ export class Schedules {
    * any push. It is not retried after an unknown outcome.
    */
   async run(name: string, options: CallOptions = {}): Promise<string> {
-    const call = { method: 'POST', path: `${pathOf(name)}/run`, signal: signalOf(options) } as const;
+    const call = { method: 'POST', ...change(name, '/run'), signal: signalOf(options) } as const;
     return (await this.transport.send<wire.ScheduleRun>(call)).body.transactionId;
   }
 
   /** Resolves to true if the schedule existed. */
   async delete(name: string, options: CallOptions = {}): Promise<boolean> {
     const signal = signalOf(options);
-    const { body } = await this.transport.send<wire.ScheduleDeleted>({ method: 'DELETE', path: pathOf(name), signal });
+    const { body } = await this.transport.send<wire.ScheduleDeleted>({ method: 'DELETE', ...change(name), signal });
     return body.deleted;
   }
 

@@ -2,7 +2,7 @@ import { now } from './clock.js';
 import { ALONE_AFTER_REFUSAL_MS, Coalescer } from './coalescer.js';
 import { QueengateError, UnavailableError } from './errors.js';
 import type { PushResult } from './item.js';
-import { type EncodedItem, push, requireStored, sendItems } from './push.js';
+import { type EncodedItem, requireStored, sendItems, store } from './push.js';
 import { RateLimitRetry, Retry } from './retry.js';
 import { onAbort, sleep } from './time.js';
 import type { Span } from './tracing/span.js';
@@ -41,7 +41,16 @@ export class SharedPushes {
 
   constructor(private readonly transport: Transport) {}
 
-  async push(queue: string, item: EncodedItem, signal: AbortSignal | undefined, span?: Span): Promise<PushResult> {
+  push(queue: string, item: EncodedItem, signal: AbortSignal | undefined, span?: Span): Promise<PushResult> {
+    const send = () => this.#push(queue, item, signal, span);
+    if (!item.resource) return send();
+    return this.transport.inOrder({ writes: [item.resource], signal }, send, (error) => {
+      error.transactionIds = [item.transactionId];
+      throw error;
+    });
+  }
+
+  async #push(queue: string, item: EncodedItem, signal: AbortSignal | undefined, span?: Span): Promise<PushResult> {
     let state = this.#queues.get(queue);
     // The server stores an id once per request, even if the queue does not deduplicate.
     if (!this.#mayShare(item) || signal?.aborted || state?.ids.has(item.transactionId)) {
@@ -82,7 +91,7 @@ export class SharedPushes {
   }
 
   async #sendAlone(item: EncodedItem, signal: AbortSignal | undefined, unsure: boolean): Promise<PushResult> {
-    const [result] = await push(this.transport, [item], { signal, unsure });
+    const [result] = requireStored(await store(this.transport, [item], { signal, unsure }));
     return result as PushResult;
   }
 

@@ -28,6 +28,15 @@ export class Slots {
 
   /** Waits for a slot after `tryAcquire` has failed. It gives up if no request makes progress for `timeoutMs`. */
   wait(timeoutMs: number): Pending<void> {
+    return this.waitFor(
+      (grant) => this.#waiters.add(grant),
+      `the client has ${this.size} requests in flight`,
+      timeoutMs,
+    );
+  }
+
+  /** Waits like `wait`, until the function that `enqueue` receives is called. `obstacle` describes the wait in errors. */
+  waitFor(enqueue: (grant: () => void) => void, obstacle: string, timeoutMs: number): Pending<void> {
     const giveUpAt = now() + MAX_WAIT_MS;
     let abort: (reason: Error) => void;
     const result = new Promise<void>((resolve, reject) => {
@@ -43,7 +52,7 @@ export class Slots {
       };
       const check = () => {
         const stalledAt = this.#progressAt + timeoutMs;
-        const busy = `request not sent: the client has ${this.size} requests in flight`;
+        const busy = `request not sent: ${obstacle}`;
         const details = { code: 'connection_failed' };
         if (now() >= giveUpAt) abort(new SlotTimeoutError(`${busy}, and it has waited for ten minutes`, details));
         else if (now() >= stalledAt)
@@ -51,7 +60,7 @@ export class Slots {
         else cancelTimer = startTimer(check, Math.min(stalledAt, giveUpAt) - now());
       };
       let cancelTimer = startTimer(check, Math.min(timeoutMs, MAX_WAIT_MS));
-      this.#waiters.add(grant);
+      enqueue(grant);
     });
     return { result, abort: (reason) => abort(reason) };
   }

@@ -5,6 +5,7 @@ import { checkOptions, signalOf } from './options.js';
 import { dueTime, type Encoded, encodeMessage } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { resource } from './write-order.js';
 
 /** When a timer fires. `at` goes by the server's clock. */
 export type TimerOptions = ItemOptions & ({ delayMs: number; at?: undefined } | { at: Date; delayMs?: undefined });
@@ -72,7 +73,7 @@ export class Timers<T> {
     const send = () => {
       const { json, untraced } = encodeTimer(this.queue, key, data, options, this.payload.codec, span?.inject(options));
       const repeatUntil = Date.now() + delayOf(options) - this.transport.timeoutMs - REPEAT_MARGIN_MS;
-      const call = { signal: options.signal, repeatUntil };
+      const call = { signal: options.signal, repeatUntil, writes: [resource('timer', this.queue, key)] };
       return this.transport.operate<wire.TimerResult>('/timers', json, false, call, untraced);
     };
     const result = await (span ? span.run(send) : send());
@@ -82,7 +83,8 @@ export class Timers<T> {
   /** Resolves to true if the timer was pending and will never fire. After false it may have fired. */
   async cancel(key: string, options: CallOptions = {}): Promise<boolean> {
     const signal = signalOf(options);
-    const { body } = await this.transport.send<wire.TimerResult>({ method: 'DELETE', path: this.#path(key), signal });
+    const call = { path: this.#path(key), writes: [resource('timer', this.queue, key)], signal };
+    const { body } = await this.transport.send<wire.TimerResult>({ method: 'DELETE', ...call });
     return body.status === 'cancelled';
   }
 

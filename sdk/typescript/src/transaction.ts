@@ -1,15 +1,16 @@
 import { encode, type PayloadOptions } from './codec.js';
 import { invalidArgument, LeaseLostError, QueengateError, TransactionError } from './errors.js';
 import { type ItemOptions, PUSH_OPTIONS, type PushOptions, TIMER_OPTIONS } from './item.js';
-import { expiry, type IncrOptions, type PutOptions } from './kv.js';
+import { expiry, type IncrOptions, kvResource, type PutOptions } from './kv.js';
 import type { Lock } from './lock.js';
 import { checkOptions } from './options.js';
-import { type Encoded, type EncodedItem, encodeItem } from './push.js';
+import { type Encoded, type EncodedItem, encodeItem, resourcesOf } from './push.js';
 import type { Retry } from './retry.js';
 import { encodeTimer, type TimerOptions, type Timers } from './timers.js';
 import type { Tracer } from './tracing/tracer.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
+import { resource } from './write-order.js';
 
 /** Adds the operations of a transaction. They are sent when it returns. */
 export type BuildTransaction = (transaction: Transaction) => unknown;
@@ -52,7 +53,7 @@ function target<T>(queue: string | TypedQueue<T>) {
 /** Pushes, key-value writes and timers that commit together or not at all. Pass a `Queue` to use its type and codec. */
 export class Transaction {
   readonly #items: (EncodedItem & { generatedId: boolean })[] = [];
-  readonly #kv: { json: string; op: wire.KVOperation['op'] }[] = [];
+  readonly #kv: (Encoded & { op: wire.KVOperation['op'] })[] = [];
   readonly #timers: (Encoded & { delayed?: boolean })[] = [];
   readonly #transactionIds: string[] = [];
   /** The value of this transaction's `once` markers. It identifies them after a lost response. */
@@ -112,19 +113,25 @@ export class Transaction {
   schedule<T>(queue: string | TypedQueue<T>, key: string, data: T, options: TimerOptions): this {
     checkOptions(options, ...TIMER_OPTIONS);
     const { name, codec } = target(queue);
-    this.#timers.push(encodeTimer(name, key, data, options, codec, this.#trace(name, options)));
+    const timer = encodeTimer(name, key, data, options, codec, this.#trace(name, options));
+    this.#timers.push({ ...timer, resource: resource('timer', name, key) });
     return this;
   }
 
   cancelTimer<T>(queue: string | TypedQueue<T>, key: string): this {
     this.#timers.push({
       json: encode<wire.TimerOperation>({ op: 'cancel', queue: target(queue).name, timerKey: key }),
+      resource: resource('timer', target(queue).name, key),
     });
     return this;
   }
 
   #addKV(operation: wire.KVOperation): this {
-    this.#kv.push({ json: encode({ required: true, ...operation }), op: operation.op });
+    this.#kv.push({
+      json: encode({ required: true, ...operation }),
+      op: operation.op,
+      resource: kvResource(operation),
+    });
     return this;
   }
 
@@ -176,6 +183,7 @@ export class Transaction {
           this.#traced.length > 0 ? () => this.#body(acks, (each) => each.untraced?.() ?? each.json) : undefined,
         repeatable:
           hasMarker || (this.#timers.every(({ delayed }) => delayed) && this.#kv.every(({ op }) => op === 'check')),
+        writes: resourcesOf([...this.#items, ...this.#timers, ...this.#kv]),
         signal,
         retry,
       });

@@ -21,6 +21,7 @@ import { createGuard } from './tracing/guard.js';
 import { type Tracer, tracerSource } from './tracing/tracer.js';
 import { SeenWarnings, WARNINGS_PAGE } from './warnings.js';
 import type * as wire from './wire.js';
+import { WriteOrder } from './write-order.js';
 
 /** Receives the failures that the SDK survives, with the error's text in the message, and advice, which has no error. */
 export interface Logger {
@@ -67,6 +68,8 @@ export interface Call<T> extends CallOptions {
   repeatable?: boolean;
   /** Lets it be repeated before this time, by `Date.now()`. The monotonic clock stops while a machine is suspended. */
   repeatUntil?: number;
+  /** The resources that it overwrites; see `WriteOrder`. */
+  writes?: string[];
   retry?: Retry;
   timeoutMs?: number;
   /**
@@ -121,6 +124,7 @@ export class Transport {
   readonly #warnings = new SeenWarnings();
   readonly #connections: Connections;
   readonly #slots = { general: new Slots(GENERAL_SLOTS), lease: new Slots(LEASE_SLOTS), none: undefined };
+  readonly #order = new WriteOrder();
   #outageReportedAt = -Infinity;
   #urlWorks = false;
 
@@ -163,7 +167,37 @@ export class Transport {
     return Math.max(expiry, Math.min(this.#outageReportedAt + leaseMs, expiry + MAX_OUTAGE_MS));
   }
 
-  async send<T>(call: Call<T>): Promise<Reply<T>> {
+  /**
+   * Runs `work` once the client's earlier calls that write the same resources have ended. In an outage, the wait lasts
+   * about as long as the call's own attempts would have. `unsent` then gets the error.
+   */
+  async inOrder<T>(
+    { writes = [], signal, underLease }: Pick<Call<T>, 'writes' | 'signal' | 'underLease'>,
+    work: () => Promise<T>,
+    unsent: (error: QueengateError) => T | Promise<T> = (error) => Promise.reject(error),
+  ): Promise<T> {
+    const call = this.#order.join(writes);
+    try {
+      if (call.behind > 0) {
+        const timeoutMs = underLease ? Infinity : this.timeoutMs + this.retryMs;
+        const obstacle = 'earlier calls write the same id or key';
+        const error = await waitOrAbort(
+          this.#slots.general.waitFor((grant) => (call.onReady = grant), obstacle, timeoutMs),
+          signal,
+        );
+        if (error) return await unsent(error);
+      }
+      return await work();
+    } finally {
+      this.#order.leave(call);
+    }
+  }
+
+  send<T>(call: Call<T>): Promise<Reply<T>> {
+    return call.writes?.length ? this.inOrder(call, () => this.#send(call)) : this.#send(call);
+  }
+
+  async #send<T>(call: Call<T>): Promise<Reply<T>> {
     const url = `${this.#base}/api/v1${call.path}${queryString(call.query)}`;
     const retry = call.retry ?? new Retry(this.retryMs);
     const repeatable = call.repeatable ?? call.method === 'GET';
@@ -175,7 +209,7 @@ export class Transport {
       if (!error) return Object.assign(reply as Reply<T>, { unsure: retry.unsure });
       if (error.status === 503 && call.underLease) this.recordOutage(error.code);
       if (error.status === 413 && call.untraced) {
-        return this.send({ ...call, retry, body: call.untraced(), untraced: undefined });
+        return this.#send({ ...call, retry, body: call.untraced(), untraced: undefined });
       }
       const pause = retry.next(error, mayRepeat());
       if (pause === undefined) throw error;
@@ -188,7 +222,7 @@ export class Transport {
     path: string,
     operation: string,
     repeatable: boolean,
-    options: Pick<Call<T>, 'signal' | 'slots' | 'repeatUntil'> = {},
+    options: Pick<Call<T>, 'signal' | 'slots' | 'repeatUntil' | 'writes'> = {},
     untraced?: () => string,
   ): Promise<T> {
     const { body } = await this.send<{ results: [T] }>({
@@ -200,6 +234,7 @@ export class Transport {
       repeatUntil: options.repeatUntil,
       signal: options.signal,
       slots: options.slots,
+      writes: options.writes,
     });
     return body.results[0];
   }
@@ -213,7 +248,7 @@ export class Transport {
     const { method, body, signal, timeoutMs = this.timeoutMs } = call;
     let slots = this.#slots[call.slots ?? 'general'];
     if (slots && !slots.tryAcquire()) {
-      const error = await waitForSlot(slots, timeoutMs, signal);
+      const error = await waitOrAbort(slots.wait(timeoutMs), signal);
       if (error) return error;
     }
     const sentAt = now();
@@ -274,9 +309,8 @@ export class Transport {
   }
 }
 
-/** Resolves to an error unless it has acquired a slot. */
-async function waitForSlot(slots: Slots, timeoutMs: number, signal?: AbortSignal): Promise<QueengateError | undefined> {
-  const waiting = slots.wait(timeoutMs);
+/** Resolves to an error if the wait has failed. */
+async function waitOrAbort(waiting: Pending<void>, signal?: AbortSignal): Promise<QueengateError | undefined> {
   const unsubscribe = onAbort(signal, () => waiting.abort(aborted('none', signal?.reason)));
   try {
     await waiting.result;
