@@ -311,6 +311,19 @@ func postponed(s *session) {
 	equal(s, "dead letters", len(s.deadLetters()), 0)
 }
 
+func firstFailureAfterPostponements(s *session) {
+	s.seed("Default", "a")
+	for range 8 {
+		s.settleNext("retry", 0)
+	}
+	c := s.consume(nil)
+	c.expect("a", 9).throw("down")
+	s.await("the ack", func() bool { return len(s.delays("failed")) > 0 })
+	if delay := s.delays("failed")[0]; delay < 2000 || delay > 2500 {
+		s.Fatalf("the first failure has a delay of %d ms", delay)
+	}
+}
+
 func undecodable(s *session) {
 	do[any](s, "push", fields{"items": []fields{{"data": 1, "transactionId": "a"}, {"data": "two", "transactionId": "b"}, {"data": 3, "transactionId": "c"}}})
 	c := s.consume(fields{"numbers": true})

@@ -4,6 +4,25 @@ package conformance
 
 import "net/url"
 
+// settleNext pops and settles the group's next message without the SDK, and returns its payload.
+func (s *session) settleNext(status string, delayMs int) string {
+	s.Helper()
+	var popped struct {
+		Messages []struct{ TransactionID, PartitionID, LeaseID, Data string }
+	}
+	s.await("a message", func() bool {
+		s.api("GET", "/pop/queue/"+url.PathEscape(s.queue)+"?consumerGroup=g&subscriptionMode=all&wait=true&batch=1", nil, &popped)
+		return len(popped.Messages) > 0
+	})
+	m := popped.Messages[0]
+	ack := fields{"transactionId": m.TransactionID, "partitionId": m.PartitionID, "leaseId": m.LeaseID, "consumerGroup": "g", "status": status, "error": "boom"}
+	if delayMs > 0 {
+		ack["delayMs"] = delayMs
+	}
+	s.api("POST", "/ack", ack, nil)
+	return m.Data
+}
+
 func jobActions(s *session) {
 	type job struct {
 		TransactionID, Data, LastError string
@@ -16,13 +35,7 @@ func jobActions(s *session) {
 	in := func(state string) fields { return fields{"group": "g", "state": state} }
 	s.seedUnordered(total)
 	for range 4 {
-		var popped struct{ Messages []fields }
-		s.api("GET", "/pop/queue/"+url.PathEscape(s.queue)+"?consumerGroup=g&subscriptionMode=all&wait=true", nil, &popped)
-		m := popped.Messages[0]
-		s.api("POST", "/ack", fields{
-			"transactionId": m["transactionId"], "partitionId": m["partitionId"], "leaseId": m["leaseId"], "consumerGroup": "g",
-			"status": "failed", "error": "boom", "delayMs": 3_600_000,
-		}, nil)
+		s.settleNext("failed", hour)
 	}
 	equal(s, "the second retrying job", do[[]job](s, "jobs", in("retrying"))[1], job{ids[1], ids[1], "boom", 1, true})
 	equal(s, "the state of a cancelled job", do[string](s, "cancelJob", named(50)), "waiting")

@@ -19,12 +19,12 @@ import (
 
 // exchange is one request through the proxy, and its response.
 type exchange struct {
-	uri, body     string
-	requestHeader http.Header
-	began, ended  time.Time       // ended is zero while the request is open
-	aborted       bool            // by the client
-	connection    string          // the client's address
-	gone          <-chan struct{} // closed when the client aborts
+	method, uri, body string
+	requestHeader     http.Header
+	began, ended      time.Time       // ended is zero while the request is open
+	aborted           bool            // by the client
+	connection        string          // the client's address
+	gone              <-chan struct{} // closed when the client aborts
 
 	status   int // 0: the connection is cut instead
 	header   http.Header
@@ -135,7 +135,17 @@ func (p *proxy) requests(path string) []exchange {
 	return slices.DeleteFunc(slices.Clone(p.exchanges), func(x exchange) bool { return !x.matches(path) })
 }
 
-func (x *exchange) matches(path string) bool { return strings.HasPrefix(x.uri, "/api/v1"+path) }
+// takeWarning returns the last warning, which then does not fail the scenario.
+func (p *proxy) takeWarning() (warned string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	warned, p.warned = p.warned, ""
+	return warned
+}
+
+func (x *exchange) matches(path string) bool {
+	return path == "" || strings.HasPrefix(x.uri, "/api/v1"+path)
+}
 
 // begin records a request, and returns its index and its fault.
 func (p *proxy) begin(x exchange) (int, fault) {
@@ -156,10 +166,10 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	x := exchange{uri: r.RequestURI, body: string(body), requestHeader: r.Header, began: time.Now(), connection: r.RemoteAddr, gone: r.Context().Done()}
+	x := exchange{method: r.Method, uri: r.RequestURI, body: string(body), requestHeader: r.Header, began: time.Now(), connection: r.RemoteAddr, gone: r.Context().Done()}
 	index, handle := p.begin(x)
 	handle(&x, func() {
-		p.forward(r.Context(), r.Method, &x)
+		p.forward(r.Context(), &x)
 		if warning := x.header.Get("X-Queen-Warning"); warning != "" && x.uri == r.RequestURI && x.body == string(body) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -183,8 +193,8 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // forward leaves x without a response if the server gives none.
-func (p *proxy) forward(ctx context.Context, method string, x *exchange) {
-	req, err := http.NewRequestWithContext(ctx, method, p.target+x.uri, bytes.NewBufferString(x.body))
+func (p *proxy) forward(ctx context.Context, x *exchange) {
+	req, err := http.NewRequestWithContext(ctx, x.method, p.target+x.uri, bytes.NewBufferString(x.body))
 	if err != nil {
 		return
 	}

@@ -62,9 +62,7 @@ func newerOptionsWorkOrFail(s *session) {
 		s.wantStored(s.queue, "x", "x")
 	}
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.warned = "" // such a server rightly warns of the fields that it does not know
+	s.takeWarning() // such a server rightly warns of the fields that it does not know
 }
 
 func TestReleasedSDKs(t *testing.T) { stack.ForReleases(t, 4, releasedSDKs) }

@@ -48,7 +48,7 @@ func startServer(t *testing.T, o stack.Options) *server {
 		url: up.Credentials.GatewayURL, operator: up.Credentials.OperatorKey, stack: started,
 		stop: func() { up.Stop(t) }, start: func() { stack.StartServers(t, up) },
 	}
-	s.admin(t, "/plans", fields{"code": "sdk", "name": "SDK", "features": fields{"kv": true, "timers": true}}, nil)
+	s.admin(t, "/plans", fields{"code": "sdk", "name": "SDK", "features": fields{"kv": true, "timers": true, "streams": true, "ephemeral": true}}, nil)
 	s.admin(t, "/tenants", fields{"slug": "sdk"}, nil)
 	s.key = s.newKey(t, fields{})
 	return s

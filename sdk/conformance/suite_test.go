@@ -72,6 +72,7 @@ var scenarios = []scenario{
 	{"default backoff", defaultBackoff, slow},
 	{"backoff of the queue", queueBackoff, 0},
 	{"postponed message", postponed, 0},
+	{"first failure after postponements", firstFailureAfterPostponements, 0},
 	{"undecodable payload", undecodable, 0},
 	{"handler timeout", handlerTimeout, 0},
 	{"commit in a handler", commitInHandler, everyRuntime},
@@ -150,6 +151,8 @@ var scenarios = []scenario{
 	{"delayed: retries", delayedPushRetries, 0},
 	{"delayed: limits and refusals", delayedPushLimits, 0},
 	{"unique: every way to push", uniqueJobs, 0},
+	{"unique: concurrent calls keep their order", concurrentReplacesKeepOrder, everyRuntime},
+	{"unique: a waiting call gives up", waitingWriteGivesUp, 0},
 	{"unique: mistakes and older servers", uniqueJobsFailLoudly, 0},
 
 	{"timers", timers, everyRuntime},
@@ -226,7 +229,7 @@ func runDriver(t *testing.T, driver sdkdriver.Driver, steady *server, long bool)
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { runScenarios(t, d, steady, inGroup(scenarios)) })
+	running.Go(func() { runScenarios(t, d, steady, inGroup(slices.Concat(scenarios, writeScenarios(driver)))) })
 	restarting := newServer(t)
 	running.Go(func() { runDisrupted(t, d, inGroup(restartScenarios), restarting, restarting.stop, restarting.start) })
 	if list := inGroup(outageScenarios); len(list) > 0 {

@@ -2,7 +2,10 @@
 
 package conformance
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // Scenarios of dedupUntil and replace.
 
@@ -73,4 +76,49 @@ func uniqueJobsFailLoudly(s *session) {
 		forward()
 	})
 	refused(unique("x", "started"), "too old")
+}
+
+// Threads and goroutines start their calls in no certain order, so for those this checks only that the requests do not overlap.
+func concurrentReplacesKeepOrder(s *session) {
+	s.wantNothingDue()
+	var saves []fields
+	for _, id := range numbered(10) {
+		saves = append(saves, replacement(id, "v1", hour), replacement(id, "v2", hour), replacement(id, "v3", hour))
+	}
+	do[any](s, "pushEach", fields{"items": saves, "concurrency": len(saves)})
+	ended := map[string]time.Time{}
+	for _, x := range s.requests("/timers") {
+		id := decode[struct{ Operations []struct{ Txn string } }](s, x.body).Operations[0].Txn
+		equal(s, "two requests overlap for "+id, x.began.Before(ended[id]), false)
+		ended[id] = x.ended
+	}
+	jobs := s.delayedJobs()
+	equal(s, "the delayed jobs", len(jobs), 10)
+	for _, job := range jobs {
+		if s.sdk.Name != "go" && s.sdk.Name != "python" {
+			equal(s, "the payload of "+job.TransactionID, job.Data, "v3")
+		}
+	}
+}
+
+// In an outage, the calls for one id must not each take their own timeout, one after another.
+func waitingWriteGivesUp(s *session) {
+	s.client = fields{"name": s.queue, "retryMs": 1, "timeoutMs": 500}
+	s.inject("/timers", always, hang)
+	var saves []fields
+	for _, version := range numbered(30) {
+		saves = append(saves, replacement("x", version, hour))
+	}
+	unsent := 0
+	for _, r := range s.pushEach(saves).results() {
+		equal(s, "the ids for a repeat", r.Error.TransactionIDs, []string{"x"})
+		if r.Error.Outcome == "none" {
+			unsent++
+		}
+	}
+	if unsent == 0 {
+		s.Fatal("every call waited for its own attempt")
+	}
+	s.inject("/timers", 0, nil)
+	s.await("the id to be writable again", func() bool { return s.begin("push", fields{"items": saves[:1]}).wait(nil) == nil })
 }

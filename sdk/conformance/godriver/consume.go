@@ -53,7 +53,7 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 	case "hold":
 		return client.SnoozePartition(reply.DelayMs.duration())
 	case "pushEach":
-		for _, r := range (&session{command: reply, c: s.c}).pushEach(ctx) {
+		for _, r := range (&session{command: reply, clientState: s.clientState}).pushEach(ctx) {
 			if r["error"] != nil {
 				return fmt.Errorf("push: %v", r["error"])
 			}

@@ -33,12 +33,12 @@ type command struct {
 	ID     int
 	Op     string
 	Client struct {
-		URL, Key  string
-		Keys      []string
-		RetryMs   *millis
-		TimeoutMs millis
-		Spool     *bool
-		Tracing   *bool
+		URL, Key, Name string
+		Keys           []string
+		RetryMs        *millis
+		TimeoutMs      millis
+		Spool          *bool
+		Tracing        *bool
 	}
 	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text   string
 	Raw, Ack, Numbers, Stubborn                                           bool
@@ -46,7 +46,7 @@ type command struct {
 
 	WaitMs, DelayMs, TTLMs, LeaseMs, BackoffMs, TimeoutMs, StopTimeoutMs, DurationMs millis
 
-	Cron, Timezone, State, TimerKey string
+	Cron, Timezone, State, TimerKey, Partition string
 
 	Trace   propagation.MapCarrier
 	Items   []item
@@ -61,7 +61,7 @@ type command struct {
 // session is one running command.
 type session struct {
 	command
-	c       *client.Client
+	*clientState
 	stop    context.CancelFunc
 	replies sync.Map // delivery number to chan command
 }
@@ -115,7 +115,9 @@ func (s *session) serve(ctx context.Context) {
 	var result any
 	err := s.connect()
 	if err == nil {
-		defer s.c.Close()
+		if s.Client.Name == "" {
+			defer s.c.Close()
+		}
 		result, err = s.run(ctx)
 	}
 	if err != nil {
@@ -142,8 +144,13 @@ func (s *session) connect() (err error) {
 		var calls atomic.Int32
 		o.Token = func(context.Context) (string, error) { return keys[min(int(calls.Add(1)), len(keys))-1], nil }
 	}
+	s.clientState = new(clientState)
 	if s.c, err = client.New(o); err == nil && s.Client.Spool != nil && !*s.Client.Spool {
 		s.c = s.c.WithoutSpool()
+	}
+	if err == nil && s.Client.Name != "" {
+		state, _ := namedClients.LoadOrStore(s.Client.Name, s.clientState)
+		s.clientState = state.(*clientState)
 	}
 	return err
 }
@@ -189,6 +196,9 @@ func describe(err error) object {
 	}
 	if f, ok := errors.AsType[pushFailure](err); ok {
 		out["transactionIds"] = each(f.results, func(r client.PushResult) string { return r.TransactionID })
+	}
+	if errors.Is(err, client.ErrLeaseLost) && out["code"] == "invalid_argument" {
+		out["code"] = wire.InvalidLease
 	}
 	if errors.Is(err, client.ErrDegraded) {
 		out["code"] = "degraded"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"math"
 	"sync"
 	"time"
@@ -65,7 +64,7 @@ func (c *command) message(m client.Message) object {
 }
 
 func (c *command) popOptions() client.PopOptions {
-	return client.PopOptions{Group: c.Group, SubscriptionMode: c.From, Batch: c.Batch, Wait: c.WaitMs.duration(), Lease: c.LeaseMs.duration()}
+	return client.PopOptions{Partition: c.Partition, Group: c.Group, SubscriptionMode: c.From, Batch: c.Batch, Wait: c.WaitMs.duration(), Lease: c.LeaseMs.duration()}
 }
 
 func (s *session) run(ctx context.Context) (any, error) {
@@ -82,11 +81,20 @@ func (s *session) run(ctx context.Context) (any, error) {
 	case "batch":
 		return s.batch(ctx), nil
 	case "pop":
-		messages, err := c.Pop(ctx, s.Queue, s.popOptions())
+		o := s.popOptions()
+		if s.Queue == "" {
+			o.Namespace = s.NS
+		}
+		messages, err := c.Pop(ctx, s.Queue, o)
+		s.popped.Store(&messages)
 		if err == nil && s.Ack {
 			err = c.Ack(ctx, messages...)
 		}
 		return each(messages, s.message), err
+	case "ack", "fail", "extend", "commit":
+		return nil, s.usePopped(ctx)
+	case "acquire", "renew", "release":
+		return true, s.usePermit(ctx)
 	case "consume":
 		return nil, s.consume(ctx)
 	case "spans":
@@ -164,7 +172,7 @@ func (s *session) keyValue(ctx context.Context) (any, error) {
 		}
 		return keys, nil
 	}
-	return nil, fmt.Errorf("unknown op %q", s.Op)
+	return s.runOptional(ctx)
 }
 
 func pages[T any](page func(cursor string) ([]T, string, error), show func(T) any) ([]any, error) {

@@ -16,6 +16,7 @@ import threading
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
@@ -30,6 +31,7 @@ output_lock = threading.Lock()
 deliveries = itertools.count(1)
 replies = {}  # futures of waiting handlers, by delivery
 stops = {}  # events, by the id of the consume command
+named_clients = {}  # each with the messages that it has popped last, and its lock
 
 
 def write(**line):
@@ -150,11 +152,16 @@ class Command(logging.Handler):
         if "trace" in self.fields:
             recorder.enter(self.fields["trace"])
         try:
-            client = self.client = self.connect()
+            name = self.fields["client"].get("name")
+            self.state = named_clients.get(name) or SimpleNamespace(client=self.connect())
+            if name:
+                named_clients[name] = self.state
+            client = self.client = self.state.client
             try:
                 result = await self.execute(client)
             finally:
-                await self.call(client.close)
+                if not name:
+                    await self.call(client.close)
         except Exception as error:
             write(id=self.fields["id"], error=error_fields(error))
         else:
@@ -165,7 +172,7 @@ class Command(logging.Handler):
         c, call = self.fields, self.call
         queue = client.queue(c.get("queue"), decode=parse_number if c.get("numbers") else None)
         kv = client.kv(c.get("ns"))
-        reading = options(c, group="group", start="from", batch="batch")
+        reading = options(c, group="group", start="from", batch="batch", partition="partition")
         match c["op"]:
             case "push":
                 items = [queengate.Item(**item_arguments(item)) for item in c["items"]]
@@ -176,10 +183,26 @@ class Command(logging.Handler):
             case "batch":
                 return await self.batch(await call(queue.batcher, linger=60))
             case "pop":
-                messages = await call(queue.pop, **reading, **options(c, wait="waitMs"))
+                messages = self.state.popped = await call(queue.pop, **reading, **options(c, wait="waitMs", lease="leaseMs"))
                 if c.get("ack"):
                     await call(queue.ack, *messages)
                 return [message_fields(message) for message in messages]
+            case "ack":
+                return await call(queue.ack, self.state.popped[0])
+            case "fail":
+                return await call(queue.nack, self.state.popped[0], "down", **options(c, delay="delayMs"))
+            case "extend":
+                return await call(queue.extend, self.state.popped[0], ttl(c))
+            case "commit":
+                return await call(add_steps(self.state.popped[0].commit(), c["steps"]).commit)
+            case "acquire":
+                self.state.lock = client.lock(c["name"], ttl=ttl(c))
+                return await call(self.state.lock.acquire)
+            case "renew" | "release":
+                await call(getattr(self.state.lock, c["op"]))
+                return True
+            case "clear":
+                return await call(queue.clear)
             case "consume":
                 return await call(queue.consume, self.handle_message, stop=self.stop, **reading, **options(
                     c, concurrency="concurrency", lease="leaseMs", backoff="backoffMs", timeout="timeoutMs",

@@ -9,7 +9,9 @@ import {
   type ItemOptions,
   type JobRef,
   Later,
+  type Lock,
   type Message,
+  type PoppedMessage,
   PushError,
   type PushFailure,
   type PushOptions,
@@ -28,6 +30,15 @@ const BAD_PAYLOADS = { nan: { n: NaN }, surrogate: '😀'.slice(0, 1), missing: 
 const consumers = new Map<number, AbortController>();
 const waitingHandlers = new Map<number, (reply: Reply) => void>();
 let deliveries = 0;
+
+/** A client with the message that it has popped last, and its lock. */
+interface ClientState {
+  qg: Queengate;
+  popped?: PoppedMessage;
+  lock?: Lock | null;
+}
+
+const namedClients = new Map<string | undefined, ClientState>();
 
 interface Recorder {
   within<T>(headers: object, work: () => T): T;
@@ -180,13 +191,18 @@ async function drain(queue: Queue, { group, count }: Command): Promise<object> {
   return memory;
 }
 
-function connect({ id, client }: Command): Queengate {
-  const { keys, ...options } = client;
-  return new Queengate({
+function connect({ id, client }: Command): ClientState {
+  const { keys, name, ...options } = client;
+  const known = namedClients.get(name);
+  if (known) return known;
+  const qg = new Queengate({
     ...options,
     key: keys ? () => Promise.resolve((keys.length > 1 ? keys.shift() : keys[0]) ?? '') : client.key,
     logger: { warn: (text) => write({ id, event: 'log', text }) },
   });
+  const state = { qg };
+  if (name) namedClients.set(name, state);
+  return state;
 }
 
 function parseNumber(value: unknown): unknown {
@@ -195,13 +211,14 @@ function parseNumber(value: unknown): unknown {
 }
 
 async function run(c: Command): Promise<unknown> {
-  const qg = connect(c);
+  const state = connect(c);
+  const { qg } = state;
   const queue = qg.queue(c.queue ?? 'unused', {
     codec: c.raw ? { encode: String, decode: (json): unknown => json } : undefined,
     parse: c.numbers ? parseNumber : undefined,
   });
   const kv = qg.kv(c.ns);
-  const subscription = { group: c.group, from: c.from } as Subscription;
+  const subscription = { group: c.group, from: c.from, partition: c.partition } as Subscription;
   switch (c.op) {
     case 'push': {
       const [first, second] = c.items;
@@ -222,10 +239,28 @@ async function run(c: Command): Promise<unknown> {
       return { results: await Promise.all(results), closeError };
     }
     case 'pop': {
-      const messages = await queue.pop({ ...subscription, batch: c.batch, waitMs: c.waitMs });
+      const messages = await queue.pop({ ...subscription, batch: c.batch, waitMs: c.waitMs, leaseMs: c.leaseMs });
+      state.popped = messages[0];
       if (c.ack) await queue.ack(messages);
       return messages.map(messageFields);
     }
+    case 'ack':
+      return state.popped?.ack();
+    case 'fail':
+      return state.popped?.fail('down', { delayMs: c.delayMs });
+    case 'extend':
+      return state.popped?.extend(c.ttlMs);
+    case 'commit':
+      return state.popped?.commit((tx) => addSteps(tx, c.steps));
+    case 'acquire':
+      return (state.lock = await qg.lock(c.name, { ttlMs: c.ttlMs })) !== null;
+    case 'renew':
+    case 'release':
+      return state.lock?.[c.op]();
+    case 'deleteQueue':
+      return queue.delete();
+    case 'redrive':
+      return queue.deadLetters.redrive();
     case 'consume': {
       const stop = new AbortController();
       consumers.set(c.id, stop);

@@ -44,6 +44,7 @@ export interface Command extends Omit<Step, 'queue'> {
     url: string;
     key?: string;
     keys?: string[];
+    name?: string;
     retryMs?: number;
     timeoutMs?: number;
     spool?: boolean;
@@ -56,6 +57,7 @@ export interface Command extends Omit<Step, 'queue'> {
   raw?: boolean;
   numbers?: boolean;
   group: string;
+  partition?: string;
   from?: 'all' | 'new';
   batch?: number;
   waitMs?: number;
