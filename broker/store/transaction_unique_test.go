@@ -90,10 +90,10 @@ func TestIDsInALongBacklog(t *testing.T) {
 			t.Errorf("%d ids are held by %v", count, got)
 		}
 	}
-	check(25)
+	check(17)
 	// Splitting this row into hashes overflows an integer, so a short list passes only if it skips the rows without its ids.
 	c.exec("UPDATE queen.log_txns SET end_offset = 1e10 WHERE partition_id = $1 AND base_offset = 100000", c.jobs.ID)
-	for _, count := range []int{1, 2, 24} {
+	for _, count := range []int{1, 2, 16} {
 		check(count)
 	}
 

@@ -11,7 +11,7 @@ END $$;
 
 -- active_holders returns the newest job with each of p_hashes, if some reader has yet to start or to finish it. frame counts from 0.
 -- It reads no hash from before the oldest such job, so its cost follows the backlog and not the window. No lock.
--- queen.push_probe explains the plan. Splitting a row into its hashes costs as much as searching it for about 30 of them, so a short
+-- queen.push_probe explains the plan. Splitting a row into its hashes costs as much as searching it for about 20 of them, so a short
 -- list searches first.
 CREATE OR REPLACE FUNCTION queen.active_holders(p_partition bigint, p_until text, p_hashes bytea, p_verified bigint, p_window bigint)
 RETURNS TABLE (frame integer, at_offset bigint, created_at timestamptz)
@@ -40,7 +40,7 @@ BEGIN
         RETURN;
     END IF;
     v_since := greatest(clock_timestamp(), p.last_created_at) - p_window * interval '1 microsecond';
-    IF v_count BETWEEN 2 AND 24 THEN
+    IF v_count BETWEEN 2 AND 16 THEN
         SELECT array_agg(decode('25' || regexp_replace(encode(substring(p_hashes FROM i FOR 16), 'hex'), '..', '5c\&', 'g') || '25', 'hex'))
           INTO v_like FROM generate_series(1, 16 * v_count, 16) i;
     END IF;
