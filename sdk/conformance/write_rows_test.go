@@ -133,10 +133,16 @@ var writeRows = []writeRow{
 		want: observed{"ok", "retrying:a", "queued", "retrying:a waiting:b"}, lost: unknownOutcome,
 	},
 	{
-		name: "extend", route: wire.OpExtend, independent: true,
+		name: "extend", route: wire.OpExtend, sdks: "go node", independent: true,
 		prepare: after(pushJob("a"), popOne), first: fields{"op": "extend"}, newer: failPopped,
 		want: observed{"ok", "running:a", "ok", "retrying:a"}, refusedThenNewer: observed{first: "invalid_lease"},
 		lostThenNewer: observed{first: "invalid_lease"},
+	},
+	{
+		name: "extend", route: wire.OpExtend, sdks: "python", independent: true,
+		prepare: after(pushJob("a"), popOne), first: fields{"op": "extend"}, newer: failPopped,
+		want: observed{"ok", "running:a", "ok", "retrying:a"}, refusedThenNewer: observed{first: "invalid_lease"},
+		lostThenNewer: unknownOutcome,
 	},
 	{
 		name: "KV put", route: wire.OpKV, sdks: "go node", read: readKey,

@@ -165,3 +165,21 @@ await it('does not send a batch size again that the plan has refused', async () 
     items,
   );
 });
+
+await it('keeps the order of writes to an id when a waiting call is aborted', async () => {
+  const { requests, client } = silentClient();
+  const [first, second, third] = [new AbortController(), new AbortController(), new AbortController()];
+  const push = (signal: AbortSignal) => client.queue('q').push(1, { transactionId: 'x', delayMs: 1, signal });
+  const sent = client.transaction((tx) => tx.push('q', 1, { transactionId: 'x' }), { signal: first.signal });
+  const [waiting, last] = [push(second.signal), push(third.signal)];
+  second.abort();
+  await assert.rejects(waiting, { code: 'aborted', outcome: 'none', transactionIds: ['x'] });
+  await turn();
+  assert.equal(requests.length, 1);
+  first.abort();
+  await assert.rejects(sent, { outcome: 'unknown' });
+  await turn();
+  assert.equal(requests.length, 2);
+  third.abort();
+  await assert.rejects(last, { outcome: 'unknown' });
+});

@@ -22,7 +22,8 @@ export class Backoff {
     if (backoff !== undefined && typeof backoff !== 'function') return backoff === false ? undefined : backoff;
     const { lease, index } = message.delivery;
     const reported = lease.messages[index]?.failures;
-    const failures = reported === undefined ? Math.max(1, message.deliveryAttempt - this.#harmless(message, index)) : reported + 1;
+    const failures =
+      reported === undefined ? Math.max(1, message.deliveryAttempt - this.#harmless(message, index)) : reported + 1;
     try {
       if (backoff) return integer('backoff', Math.ceil(Math.min(backoff(failures, error), MAX_DELAY_MS)), 0);
     } catch (cause) {
