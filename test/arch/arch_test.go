@@ -105,7 +105,7 @@ var mayImport = map[string][]string{
 	"broker/internal/browse":    {"broker/seal", "broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi", "broker/internal/joblist", "broker/internal/payload", "broker/segment", "broker/store", "wire"},
 	"broker/internal/manage":    {"internal/parse", "broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/pg", "internal/usagewire"},
 
-	"broker/internal/jobactions": {"broker/internal/dlq", "broker/internal/httpapi", "broker/store", "wire"},
+	"broker/internal/jobactions": {"broker/internal/dlq", "broker/internal/httpapi", "broker/internal/jobid", "broker/segment", "broker/store", "wire"},
 
 	"internal/epoch":                    {},
 	"internal/kafkawire":                {"wire", "internal/epoch"},
