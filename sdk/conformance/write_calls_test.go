@@ -19,9 +19,10 @@ func pushOf(op string, list ...fields) fields { return fields{"op": op, "items":
 func pushJob(data string) fields              { return pushOf("push", fields{"data": data}) }
 func putX(value string) fields                { return fields{"op": "kvPut", "key": "x", "value": value} }
 func inTransaction(list ...fields) fields     { return fields{"op": "transaction", "steps": list} }
-func pushEphemeral(data string) fields        { return fields{"op": "ephemeralPush", "value": data} }
-func ephemeralLength(n int) fields            { return fields{"op": "ephemeralConfigure", "count": n} }
-func registerStream(hash string) fields       { return fields{"op": "registerStream", "key": hash} }
+func pushEphemeral(data string) fields { return fields{"op": "ephemeralPush", "value": data} }
+
+func ephemeralLength(n int) fields      { return fields{"op": "ephemeralConfigure", "count": n} }
+func registerStream(hash string) fields { return fields{"op": "registerStream", "key": hash} }
 
 func replaceX(data string) fields { return pushVersion(data, fields{"delayMs": hour, "replace": true}) }
 
