@@ -153,6 +153,7 @@ func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Dur
 	if !g.admit(ctx, s.clientConn, &ask, call.Body, call.MaxDelay) {
 		return &ctx.Response, 0
 	}
+	ex.metered = call.Unbilled
 	if ex.report.Window > 0 && ex.report.Mode == plans.Enforce {
 		debt = ex.report.Reset - ex.report.Window // the bucket is full after Reset, and needs Window from empty
 	}

@@ -54,3 +54,18 @@ func TestFirstPartNeedsRoomForItsWholeBatch(t *testing.T) {
 		admit(t, g, c, overdraft(90), start)
 	})
 }
+
+func TestPrepaidMessagesCountForTheMonthButNotForTheRate(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+		c := clusterWith(limits(messageRate(10, 20), func(l *plans.Limits) { l.MonthlyMessages = new(int64(1000)) }))
+		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		ask := overdraft(1000)
+		ask.Prepaid = 389
+		_ = refused(t, g, c, ask, start, wire.BatchExceedsBurst, plans.LimitMessages)
+		ask.Prepaid = 390
+		admit(t, g, c, ask, start)
+		_ = refused(t, g, c, push(1), start.Add(time.Minute), wire.QuotaExceeded, plans.LimitMonth)
+	})
+}

@@ -67,7 +67,7 @@ func (d *decision) starved(i limitID, b *limit.Bucket) bool {
 	}
 	recent, debt := d.acc.waitlist.Recent(), b.Share.Level-b.Level
 	if recent.Delivered == 0 { // deliveries are measured only after a refusal; until then, the shorter wait decides
-		return debt > (limit.ShareDivisor-1)*max(limit.Units(d.ask.Messages)-b.Share.Level, 0)
+		return debt > (limit.ShareDivisor-1)*max(limit.Units(d.ask.amount(limitMessages))-b.Share.Level, 0)
 	}
 	// During its first wait, the deliveries may be those of the producer's previous batch.
 	if t := &d.position.Ticket; t.Rank > waitlist.Refused && d.acc.waitlist.OnlyDeliveredSince(d.t-(d.now.UnixNano()-t.Arrived)) {

@@ -35,7 +35,7 @@ func (d *decision) locate() {
 		return
 	}
 	w, p := d.acc.waitlist, &d.position
-	p.Now, p.Messages = d.t, limit.Units(d.ask.Messages)
+	p.Now, p.Messages = d.t, limit.Units(d.ask.amount(limitMessages))
 	if d.key != nil {
 		p.Key = binary.LittleEndian.Uint64(d.key.id[8:])
 	}

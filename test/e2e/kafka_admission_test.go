@@ -137,7 +137,10 @@ func kafkaHardLimits(k *kafkaCluster) {
 	k.poll(k.dial(k.c.consume, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t")), 4)
 	k.wantCode("commit in a second group", k.commit("h", "", -1, "t", 1), kerr.PolicyViolation)
 	k.wantErr("join a second group", k.dial(k.c.consume, kgo.ConsumerGroup("h"), kgo.ConsumeTopics("t")).PollFetches(k.ctx).Err(), kerr.PolicyViolation)
+	k.awaitUsage(4, 4)
+}
 
+func (k *kafkaCluster) awaitUsage(wantStored, wantDelivered int64) {
 	operator := key(k.c.proc.Credentials.OperatorKey)
 	testkit.Eventually(k, time.Minute, "the usage", func() bool {
 		usage := decode[struct{ Items []wire.UsageRow }](k, k.c.call(k, "GET", "/api/admin/v1/usage?cluster="+k.c.slug, nil, operator).body)
@@ -145,7 +148,7 @@ func kafkaHardLimits(k *kafkaCluster) {
 		for _, row := range usage.Items {
 			stored, delivered = stored+row.Stored, delivered+row.Delivered
 		}
-		return stored == 4 && delivered == 4
+		return stored == wantStored && delivered == wantDelivered
 	})
 }
 

@@ -91,27 +91,6 @@ func kafkaUnackedRecordsOutliveTheirProducer(k *kafkaCluster) {
 	testkit.Eventually(k, time.Minute, "all records", func() bool { return k.offsetAt("t", -1) == 500 })
 }
 
-// The plan admits at most 650 records at once, and stores parts of 81.
-func kafkaLargeBatchesAreStoredInParts(k *kafkaCluster) {
-	k.create("t", 1)
-	k.c.override(k.T, `{"max_msgs_per_sec":10,"msgs_burst":100}`)
-	k.c.settle(k.T)
-	c := k.connect(k.c.produce)
-	produce := func(timeoutMillis, sequence int32, n int) kmsg.ProduceResponseTopicPartition {
-		return kafkaCall[*kmsg.ProduceResponse](c, produceRequest(-1, timeoutMillis, rawBatch(7, sequence, n, "1"))).Topics[0].Partitions[0]
-	}
-	k.wantCode("a batch that needs more time", produce(1, 0, 700).ErrorCode, kerr.NotEnoughReplicas)
-	k.wantCode("the batch behind it", produce(1, 700, 1).ErrorCode, kerr.NotEnoughReplicas)
-	if n := k.offsetAt("t", -1); n == 0 || n%81 != 0 {
-		k.Errorf("%d records are stored, want whole parts", n)
-	}
-	k.c.override(k.T, "")
-	k.c.settle(k.T)
-	if first, second := produce(30_000, 0, 700), produce(30_000, 700, 1); first.ErrorCode != 0 || first.BaseOffset != 0 || second.BaseOffset != 700 {
-		k.Errorf("the retries: %+v and %+v", first, second)
-	}
-}
-
 // The burst covers fewer requests than the consumer sends, and hardly refills.
 func kafkaIdleConsumersLeaveTheRequestRate(k *kafkaCluster) {
 	k.create("t", 1)

@@ -55,6 +55,7 @@ type conn struct {
 	loggedIn  bool
 
 	sequences sequences
+	credit    credit
 	fetched   map[[16]byte]string // the names of the topics in the last Fetch, by id
 	idleUntil time.Time           // until when a Fetch continues the long poll of the empty one before it
 

@@ -63,6 +63,8 @@ type Call struct {
 	DryRun bool   // it changes nothing, and is not audited
 	// Unacked marks records sent with acks=0, whose producer may hang up without waiting for a response.
 	Unacked bool
+	// Unbilled keeps an admitted call out of the usage, because it only prepares another call.
+	Unbilled bool
 
 	Cost     quota.Ask     // beyond one request
 	MaxDelay time.Duration // how long it may wait for a rate

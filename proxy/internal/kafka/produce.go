@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -25,11 +24,8 @@ import (
 const (
 	maxProduceDelay  = 25 * time.Second
 	maxRecordHeaders = 1000
-	// maxUnackedWait is how long the gateway retries records sent with acks=0 while it can store none of them.
+	// maxUnackedWait is how long the gateway retries records sent with acks=0 without any progress.
 	maxUnackedWait = 5 * time.Minute
-	// partsPerLimit sizes the parts of a batch that is too large for the message rate. The largest admissible batch takes about
-	// a minute of the rate, so a part takes a few seconds, well within a client's timeout.
-	partsPerLimit = 8
 
 	// Bits of a batch's attributes.
 	codecBits       = 0x07
@@ -59,23 +55,6 @@ type batch struct {
 	kmsg.RecordBatch
 	topic string
 	out   *kmsg.ProduceResponseTopicPartition
-
-	divisible bool      // it may be stored in parts, because a retry cannot store a part twice
-	done      progress  // of its parts
-	part      int32     // how many records the next push takes; 0: all that are left
-	whole     quota.Ask // the cost of all its records, once it has been pushed alone and undivided
-	postponed bool      // it failed because a batch that is stored in parts must continue in a retry
-}
-
-// progress is how much of a batch is stored.
-type progress struct {
-	records int32
-	offset  int64 // of the first, or -1 if their offsets are not consecutive
-}
-
-// next returns the range of records that the next push takes.
-func (b *batch) next() (from, to int32) {
-	return b.done.records, min(b.NumRecords, b.done.records+cmp.Or(b.part, b.NumRecords))
 }
 
 func (b *batch) fail(code int16, message *string) {
@@ -100,7 +79,6 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 				b.fail(kerr.NotEnoughReplicas.Code, new("the batch needs one retry, which keeps the producer's batches in order"))
 				continue // the connection stays open for that retry
 			default:
-				b.divisible, b.done = req.Acks == 0 || b.ProducerID >= 0, c.sequences.resume(b)
 				valid = append(valid, b)
 			}
 			all = append(all, b)
@@ -115,9 +93,8 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 		}
 	}
 	for _, b := range all {
-		if b.postponed && req.Acks != 0 && b.ProducerID >= 0 {
-			b.reportProgress()
-			c.sequences.postpone(b)
+		if b.out.ErrorCode == kerr.NotEnoughReplicas.Code && req.Acks != 0 && b.ProducerID >= 0 && c.credit.balance() > 0 {
+			c.sequences.postpone(b) // closing would lose the credit
 			continue
 		}
 		// Closing takes the place of Kafka's sequence check: the batches behind a failed one are never stored ahead of it. It is
@@ -170,18 +147,13 @@ func (b *batch) read(req *kmsg.ProduceRequest, data []byte) (_ *kerr.Error, mess
 func (c *conn) storeUnacked(batches []*batch) {
 	c.unacked = true
 	defer func() { c.unacked = false }()
-	stored := func() (n int32) {
-		for _, b := range batches {
-			n += b.done.records
-		}
-		return n
-	}
 	for giveUp := c.start.Add(maxUnackedWait); len(batches) > 0; c.pause(refusalPause) {
-		before := stored()
-		if c.storeAll(batches, time.Now().Add(maxProduceDelay)); stored() > before {
+		waiting, paid := len(batches), c.credit.balance()
+		c.storeAll(batches, time.Now().Add(maxProduceDelay))
+		batches = slices.DeleteFunc(batches, func(b *batch) bool { return b.out.ErrorCode != kerr.NotEnoughReplicas.Code })
+		if len(batches) < waiting || c.credit.balance() > paid {
 			giveUp = time.Now().Add(maxUnackedWait)
 		}
-		batches = slices.DeleteFunc(batches, func(b *batch) bool { return b.out.ErrorCode != kerr.NotEnoughReplicas.Code })
 		if len(batches) == 0 || c.ending != nil || c.gatewayDrains() || time.Now().After(giveUp) {
 			return
 		}
@@ -190,24 +162,16 @@ func (c *conn) storeUnacked(batches []*batch) {
 
 // storeAll stores batches and sets their results. It returns the throttle time.
 func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
-	var debt time.Duration
-	var r *refusal
-	// A partly stored batch goes first: another batch's refusal would close the connection, which holds its progress.
-	slices.SortStableFunc(batches, func(a, b *batch) int { return cmp.Compare(b.done.records, a.done.records) })
-	resumes := batches[0].done.records > 0
-	if len(batches) > 1 && !resumes {
-		debt, r = c.store(batches, deadline)
-	}
+	debt, r := c.storeWhole(batches, deadline)
 	// The batches may be acceptable one by one. The first that is not gets its error, and the client sends the rest again.
-	if len(batches) == 1 || resumes || r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
+	if len(batches) > 1 && r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
 		for r = nil; r == nil && len(batches) > 0; {
-			if debt, r = c.storeInParts(batches[0], deadline); r == nil {
+			if debt, r = c.storeWhole(batches[:1], deadline); r == nil {
 				batches = batches[1:]
 			}
 		}
 		for _, b := range batches[min(1, len(batches)):] {
 			b.fail(kerr.NotEnoughReplicas.Code, new("another partition of the request was refused"))
-			b.postponed = batches[0].postponed
 		}
 		batches = batches[:min(1, len(batches))]
 	}
@@ -223,27 +187,37 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
 	return r.throttle(paused)
 }
 
-// store is push, repeated during an outage until the deadline.
-func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
+// push is the batches that go to a broker in one call.
+type push struct {
+	batches  []*batch
+	deadline time.Time
+	prepaid  int       // how many of its records the connection's credit pays for
+	cost     quota.Ask // known after the first attempt
+}
+
+func (c *conn) produceCall(p *push) *Call {
+	return &Call{Route: kafkawire.Produce, Target: p.batches[0].topic, MaxDelay: time.Until(p.deadline), Unacked: c.unacked}
+}
+
+// store is attempt, repeated during an outage until the deadline.
+func (c *conn) store(p *push) (debt time.Duration, r *refusal) {
 	for {
-		if debt, r = c.push(batches, deadline); !c.awaitRecovery(r, deadline) {
+		if debt, r = c.attempt(p); !c.awaitRecovery(r, p.deadline) {
 			return debt, r
 		}
 	}
 }
 
-// push makes one push of the batches, and sets their results unless it is refused.
-func (c *conn) push(batches []*batch, deadline time.Time) (debt time.Duration, _ *refusal) {
+// attempt sends a push once, and sets the results of its batches unless it is refused.
+func (c *conn) attempt(p *push) (debt time.Duration, _ *refusal) {
 	e := encoder{session: c.session}
 	defer func() { e.body.Release() }()
-	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: time.Until(deadline), Unacked: c.unacked}
+	batches, call := p.batches, c.produceCall(p)
 	call.Prepare = func(limit int) *wire.Error {
 		err := e.encode(batches, limit)
 		if err == nil {
-			call.Body, call.Cost = e.body.Bytes, e.cost
-			if len(batches) == 1 {
-				batches[0].coverWhole(&call.Cost)
-			}
+			e.cost.Prepaid = p.prepaid
+			call.Body, call.Cost, p.cost = e.body.Bytes, e.cost, e.cost
 		}
 		return err
 	}
@@ -256,31 +230,15 @@ func (c *conn) push(batches []*batch, deadline time.Time) (debt time.Duration, _
 		return 0, brokenResponse(errors.New("incomplete results"))
 	}
 	for i, result := range results {
-		if batches[i].record(result); result.Message != "" {
-			batches[i].out.ErrorMessage = new(result.Message + " (request " + string(resp.Header.Peek(wire.HeaderRequestID)) + ")")
+		out := batches[i].out
+		if out.BaseOffset, out.ErrorCode = result.Offset, result.Code; result.Message != "" {
+			out.ErrorMessage = new(result.Message + " (request " + string(resp.Header.Peek(wire.HeaderRequestID)) + ")")
 		}
 	}
 	return debt, nil
 }
 
-// record notes the result of a push.
-func (b *batch) record(result kafkawire.Produced) {
-	if result.Code != 0 && result.Code != kerr.DuplicateSequenceNumber.Code {
-		b.fail(result.Code, nil)
-		return
-	}
-	from, to := b.next()
-	if b.done.records = to; from == 0 {
-		b.done.offset = result.Offset
-	} else if result.Offset != b.done.offset+int64(from) {
-		b.done.offset = -1
-	}
-	if b.out.BaseOffset, b.out.ErrorCode = b.done.offset, 0; b.done.offset < 0 {
-		b.out.ErrorCode = kerr.DuplicateSequenceNumber.Code // clients read this as stored, at an unknown offset
-	}
-}
-
-// failed reports whether the batch's last result was an error.
+// failed reports whether the batch's last result was an error. Clients read DUPLICATE_SEQUENCE_NUMBER as stored.
 func (b *batch) failed() bool {
 	return b.out.ErrorCode != 0 && b.out.ErrorCode != kerr.DuplicateSequenceNumber.Code
 }
@@ -341,18 +299,12 @@ func (e *encoder) encodeBatch(b *batch) *wire.Error {
 		}
 		records = inflated.Bytes
 	}
-	from, to := b.next()
-	header := kafkawire.Batch{
-		Topic: b.topic, Partition: b.out.Partition, ProducerID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: (b.FirstSequence + from) & math.MaxInt32,
-	}
-	err := e.write(header.AppendHeader(e.scratch[:0], to-from))
+	header := kafkawire.Batch{Topic: b.topic, Partition: b.out.Partition, ProducerID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: b.FirstSequence}
+	err := e.write(header.AppendHeader(e.scratch[:0], b.NumRecords))
 	for i := int32(0); i < b.NumRecords && err == nil; i++ {
 		var ok bool
 		if records, ok = nextRecord(records, &e.record); !ok {
 			return wire.Errorf(wire.InvalidRequest, "record %d is malformed or has more than %d headers", i, maxRecordHeaders)
-		}
-		if i < from || i >= to {
-			continue
 		}
 		e.scratch = kafkawire.AppendContent(append(e.scratch[:0], 0, 0, 0, 0), &e.record, b.FirstTimestamp+e.record.TimestampDelta64)
 		size := len(e.scratch) - 4

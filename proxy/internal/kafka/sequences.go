@@ -10,13 +10,9 @@ import (
 // A client can lose a batch with one connection and send the following batch on the next, before it notices. So a connection
 // refuses the first batch that it sees for a partition, unless that is the producer's very first. Clients retry from their
 // oldest unacknowledged batch, so the retry is safe to store. From there on, closing after a failure keeps the order.
-//
-// A batch that is stored in parts may need several requests. Its progress is kept here, and the batches behind it are refused
-// until the client has retried it.
 type sequences struct {
 	seed    maphash.Seed
-	refused map[uint64]int32    // by producer and partition: the sequence number of the refused batch, or inOrder
-	partial map[uint64]progress // likewise: how much of the refused batch is stored
+	refused map[uint64]int32 // by producer and partition: the sequence number of the refused batch, or inOrder
 }
 
 const inOrder = -1
@@ -24,7 +20,7 @@ const inOrder = -1
 // trim bounds the memory. Forgetting a partition costs its producer one more retry. Call it between requests.
 func (s *sequences) trim() {
 	if s.refused == nil || len(s.refused) > maxPartitions {
-		s.seed, s.refused, s.partial = maphash.MakeSeed(), map[uint64]int32{}, map[uint64]progress{}
+		s.seed, s.refused = maphash.MakeSeed(), map[uint64]int32{}
 	}
 }
 
@@ -47,9 +43,6 @@ func (s *sequences) admit(b *batch) bool {
 	refused, seen := s.refused[key]
 	retried := seen && (refused-b.FirstSequence)&math.MaxInt32 < 1<<30 // not after the refused batch; sequence numbers wrap
 	if b.FirstSequence == 0 || refused == inOrder || retried {
-		if refused != b.FirstSequence {
-			delete(s.partial, key)
-		}
 		s.refused[key] = inOrder
 		return true
 	}
@@ -62,19 +55,6 @@ func (s *sequences) admit(b *batch) bool {
 // postpone makes the producer's partition wait for a retry of b.
 func (s *sequences) postpone(b *batch) {
 	if key := s.key(b); s.refused[key] == inOrder {
-		s.refused[key], s.partial[key] = b.FirstSequence, b.done
+		s.refused[key] = b.FirstSequence
 	}
-}
-
-// resume returns how much of an admitted batch was stored before it was postponed.
-func (s *sequences) resume(b *batch) progress {
-	if len(s.partial) == 0 {
-		return progress{}
-	}
-	key := s.key(b)
-	done := s.partial[key]
-	if delete(s.partial, key); done.records >= b.NumRecords {
-		return progress{}
-	}
-	return done
 }
