@@ -19,6 +19,7 @@ import (
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
 )
@@ -85,7 +86,7 @@ func (b *Broker) pushKafka(x *httpapi.Exchange, appends []kafka.Append) error {
 	p.done = p.pending.Done
 	messages := 0
 	for _, a := range appends {
-		p.groups, messages = append(p.groups, &pushGroup{pair: a.Pair, frames: a.Frames}), messages+len(a.Frames)
+		p.groups, messages = append(p.groups, &pushGroup{pair: a.Pair, frames: a.Frames, producer: a.Producer}), messages+len(a.Frames)
 	}
 	if err := p.checkDirect(x, false); err != nil {
 		return err
@@ -234,6 +235,8 @@ type pushGroup struct {
 	retry     []int          // the frames to retry
 	buffered  []bool         // the frames that are in the spool; nil: none
 
+	producer *kafkawire.Producer // of an idempotent Kafka batch
+
 	until   map[int]wire.DedupUntil // by frame; nil: none has one
 	encoded []segment.Frame         // frames as encodeSegment has last encrypted them
 }
@@ -375,12 +378,14 @@ func (p *pushBatch) submit(groups []*pushGroup) {
 
 // start is startPush for frames of a group that are not stored yet.
 func (p *pushBatch) start(g *pushGroup, frames []segment.Frame, out []fuse.Result, done func()) {
-	p.b.startPush(p.span, &g.partition, 0, frames, out, done)
+	p.b.startPush(p.span, &g.partition, 0, g.producer, frames, out, done)
 }
 
 // startPush encrypts frames if their partition requires it, and hands them to the fuser. If they may be stored already,
-// lookback is how far back to search for them; otherwise it is 0.
-func (b *Broker) startPush(span tracing.Span, to *store.Partition, lookback time.Duration, frames []segment.Frame, out []fuse.Result, done func()) {
+// lookback is how far back to search for them; otherwise it is 0. producer is nil except for an idempotent Kafka batch.
+func (b *Broker) startPush(span tracing.Span, to *store.Partition, lookback time.Duration, producer *kafkawire.Producer,
+	frames []segment.Frame, out []fuse.Result, done func(),
+) {
 	stored, err := b.payloads.Seal(to, frames)
 	if err != nil {
 		e := wire.AsError(err)
@@ -388,6 +393,10 @@ func (b *Broker) startPush(span tracing.Span, to *store.Partition, lookback time
 			out[i] = fuse.Result{Err: e}
 		}
 		done()
+		return
+	}
+	if producer != nil {
+		b.fuser.StartKafka(span, *to, producer, stored, out, done)
 		return
 	}
 	b.fuser.StartFor(span, *to, lookback, stored, out, done)

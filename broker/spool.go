@@ -75,7 +75,7 @@ func (b *Broker) storeSpooled(runs []spooling.Run) {
 	pending.Add(len(runs))
 	for i := range runs {
 		r := &runs[i]
-		b.startPush(tracing.Span{}, &r.Partition, r.Lookback, r.Frames, r.Results, pending.Done)
+		b.startPush(tracing.Span{}, &r.Partition, r.Lookback, nil, r.Frames, r.Results, pending.Done)
 	}
 	pending.Wait()
 	for i := range runs {

@@ -151,7 +151,7 @@ func (bt *batch) weigh() {
 
 // build separates probable duplicates, finds ids that repeat within the batch, and sets the watermark. It returns the
 // number of pushes separated.
-func (bt *batch) build(seen *firstSeen) (apart int) {
+func (bt *batch) build(w *worker) (apart int) {
 	e := bt.entry
 	covered := bt.part.DedupWindow > 0 && e.covers(bt.part.DedupWindow)
 	bt.verified = noWatermark
@@ -161,12 +161,13 @@ func (bt *batch) build(seen *firstSeen) (apart int) {
 			apart = bt.separateSuspects(e)
 		}
 	}
-	seen.reset(bt.frames())
+	w.withholdRepeatedProducers(bt)
+	w.seen.reset(bt.frames())
 	for _, q := range bt.pushes {
 		bt.traced = bt.traced || q.span.Sampled()
 		for i := range q.frames {
 			at := int32(len(bt.items))
-			leader := seen.note(bt, &q.hashes[i], at)
+			leader := w.seen.note(bt, &q.hashes[i], at)
 			bt.items = append(bt.items, item{push: q, frame: int32(i), leader: leader})
 			if leader >= 0 {
 				bt.followers = append(bt.followers, at)

@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
@@ -79,7 +80,7 @@ func (w *worker) attempt() {
 	w.parts = w.parts[:0]
 	for _, bt := range w.batches {
 		if len(bt.items) == 0 {
-			w.stats.CacheHits += uint64(bt.build(&w.seen))
+			w.stats.CacheHits += uint64(bt.build(w))
 			w.stats.Followers += uint64(len(bt.followers))
 		}
 		w.parts = append(w.parts, part{bt, bt.live})
@@ -255,6 +256,7 @@ func (w *worker) duplicates(p *part, v *store.PushVerdict) {
 		w.fail(p, internal(wire.OutcomeNone, errors.New("push: a duplicate verdict names no frame")))
 		return
 	}
+	w.failKafkaPushes(p, kafkawire.ErrWithheld, func(q *push) bool { return q.left < len(q.frames) })
 	for k, i := range p.live {
 		if !bt.items[i].done {
 			bt.keep(p.live[k:k+1], store.Watermark{Offset: v.LastOffset, Life: v.Life})

@@ -286,7 +286,12 @@ func (f *Fuser) StartFor(span tracing.Span, p store.Partition, window time.Durat
 	if window > 0 {
 		q.window = max(window, p.DedupWindow)
 	}
-	if e := f.accept(&p, q); e != nil {
+	f.start(&p, q)
+}
+
+func (f *Fuser) start(p *store.Partition, q *push) {
+	if e := f.accept(p, q); e != nil {
+		done := q.done
 		q.refuse(e)
 		q.free()
 		done()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
@@ -24,6 +25,8 @@ type push struct {
 	bytes  int64         // cost while pending
 	left   int           // frames without a result
 	span   tracing.Span  // of the request
+
+	producer *kafkawire.Producer // nil unless it comes from StartKafka
 }
 
 var pushes = sync.Pool{New: func() any { return new(push) }}
@@ -65,7 +68,7 @@ func (q *push) free() {
 	if cap(q.hashes) > 4096 {
 		q.hashes = nil
 	}
-	q.frames, q.out, q.done, q.window, q.span = nil, nil, nil, 0, tracing.Span{}
+	q.frames, q.out, q.done, q.window, q.span, q.producer = nil, nil, nil, 0, tracing.Span{}, nil
 	poison.Values(q.hashes)
 	pushes.Put(q)
 }

@@ -142,6 +142,18 @@ func ReadContent(content []byte, storedAt int64, r *kmsg.Record) (timestamp int6
 	return timestamp, p.err
 }
 
+// SameRecord reports whether two contents have the same key, value and headers. It ignores their timestamps, because kafkajs
+// sets new ones in a retry.
+func SameRecord(a, b []byte) bool {
+	if bytes.Equal(a, b) {
+		return true
+	}
+	var first, second kmsg.Record
+	_, errA := ReadContent(a, 0, &first)
+	_, errB := ReadContent(b, 0, &second)
+	return errA == nil && errB == nil && bytes.Equal(AppendContent(nil, &first, 0), AppendContent(nil, &second, 0))
+}
+
 // parser reads JSON whose shape is known, several times faster than encoding/json. It keeps the first error.
 type parser struct {
 	rest []byte

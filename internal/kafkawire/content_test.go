@@ -75,3 +75,28 @@ func FuzzContent(f *testing.F) {
 		checkContent(t, kmsg.Record{Key: key, Value: value, Headers: []kmsg.Header{{Key: name, Value: header}}}, timestamp)
 	})
 }
+
+func TestRecordsAreTheSameOnlyIfAllButTheirTimestampsAre(t *testing.T) {
+	t.Parallel()
+	a := []byte("a")
+	all := []kmsg.Record{
+		{},
+		{Value: []byte{}},
+		{Value: []byte("null")},
+		{Value: a},
+		{Value: []byte(`"a"`)},
+		{Key: []byte{}},
+		{Key: a},
+		{Key: []byte{0xff}},
+		{Headers: []kmsg.Header{{Key: "h"}}},
+		{Headers: []kmsg.Header{{Key: "h", Value: a}}},
+		{Headers: []kmsg.Header{{Key: "i", Value: a}}},
+	}
+	for i := range all {
+		for j := range all {
+			if first, second := AppendContent(nil, &all[i], 1), AppendContent(nil, &all[j], 20); SameRecord(first, second) != (i == j) {
+				t.Errorf("%s and %s: want %t", first, second, i == j)
+			}
+		}
+	}
+}

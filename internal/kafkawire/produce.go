@@ -1,6 +1,7 @@
 package kafkawire
 
 import (
+	"math"
 	"net/http"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -18,6 +19,27 @@ type Batch struct {
 	Epoch      int16
 	Sequence   int32 // of the first record
 	Contents   [][]byte
+}
+
+// Producer is the position of an idempotent producer in one partition.
+type Producer struct {
+	ID    int64 `json:"id"`
+	Epoch int16 `json:"epoch"`
+	Next  int32 `json:"next"` // the sequence number after its last record
+}
+
+// Producer returns the position after the batch, or nil if its producer is not idempotent.
+func (b *Batch) Producer() *Producer {
+	if b.ProducerID < 0 {
+		return nil
+	}
+	return &Producer{b.ProducerID, b.Epoch, (b.Sequence + int32(len(b.Contents))) & math.MaxInt32}
+}
+
+// ErrWithheld is the result of a record that the group commit did not store, because others of its batch are duplicates or its
+// producer has another batch in the same segment. The broker verifies the duplicates, and pushes the record again.
+var ErrWithheld = &wire.Error{
+	Code: wire.BrokerOverloaded, Detail: "another request of the same Kafka producer is being stored; retry", Outcome: wire.OutcomeNone,
 }
 
 // AppendHeader appends the start of a batch of count records.

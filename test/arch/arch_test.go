@@ -73,7 +73,7 @@ var mayImport = map[string][]string{
 	"proxy/control":            {"internal/guessable", "proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/controlplane/audit", "internal/controlplane/billing/...", "internal/controlplane/demand", "internal/controlplane/payment", "internal/controlplane/refusals", "internal/controlplane/eventtext", "internal/controlplane/monitor", "internal/controlplane/webhook", "internal/dnsname", "internal/findings", "internal/keyrules", "internal/controlplane/move", "internal/parse", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/netconn", "internal/fair", "internal/findings", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing", "internal/kafkawire"},
 	"broker/store":             {"internal/parse", "broker/internal/idlepoll", "broker/internal/dbwork", "broker/internal/jobid", "broker/internal/joblist", "broker/internal/lease", "broker/segment", "wire", "internal/movewire", "internal/pg", "broker/internal/kafka/coordinator", "internal/kafkawire"},
-	"broker/fuse":              {"broker/internal/dbwork", "broker/internal/lanes", "broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
+	"broker/fuse":              {"broker/internal/dbwork", "broker/internal/lanes", "broker/store", "broker/segment", "wire", "internal/fair", "internal/kafkawire", "internal/pg", "internal/tracing"},
 	"broker/segment":           {},
 	"broker/seal":              {},
 	"broker/park":              {"internal/small"},

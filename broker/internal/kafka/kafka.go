@@ -47,9 +47,12 @@ type Store interface {
 
 // Append is the messages for one partition and, after API.Push, their results.
 type Append struct {
-	Pair    store.Pair
-	Frames  []segment.Frame
-	Results []fuse.Result
+	Pair     store.Pair
+	Producer *kafkawire.Producer // nil unless it is idempotent
+	Frames   []segment.Frame
+	Results  []fuse.Result
+
+	failure kafkawire.Produced // set if its duplicates cannot be confirmed
 }
 
 // Statistics records what consumers do.

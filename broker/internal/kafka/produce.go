@@ -1,10 +1,10 @@
 package kafka
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -17,12 +17,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const (
-	// minDedupWindow covers the time for which clients retry a batch by default.
-	minDedupWindow = 300
-	// maxDuplicateAge is the age beyond which a match may come from a sequence number that has wrapped around.
-	maxDuplicateAge = time.Hour
-)
+// minDedupWindow covers the time for which clients retry a batch by default.
+const minDedupWindow = 300
 
 // produce stores batches as one push, without the spool: a spooled message has no offset to report.
 func (api *API) produce(x *httpapi.Exchange) error {
@@ -44,7 +40,8 @@ func (api *API) produce(x *httpapi.Exchange) error {
 			return err
 		}
 		if results[i].Code == 0 {
-			appends = append(appends, Append{Pair: store.Pair{Queue: b.Topic, Partition: kafkawire.PartitionName(b.Partition)}, Frames: frames(b, x.Caller.Subject)})
+			pair := store.Pair{Queue: b.Topic, Partition: kafkawire.PartitionName(b.Partition)}
+			appends = append(appends, Append{Pair: pair, Producer: b.Producer(), Frames: frames(b, x.Caller.Subject)})
 		}
 	}
 	if err := api.Push(x, appends); err != nil {
@@ -53,10 +50,11 @@ func (api *API) produce(x *httpapi.Exchange) error {
 	if err := outageOf(appends); err != nil {
 		return err
 	}
+	api.completeRetries(x, appends)
 	stored := 0
 	for i := range results {
 		if results[i].Code == 0 {
-			results[i], stored = resultOf(appends[0].Results, x.Begin), stored+mayBeStored(appends[0].Results)
+			results[i], stored = cmp.Or(appends[0].failure, resultOf(appends[0].Results)), stored+mayBeStored(appends[0].Results)
 			appends = appends[1:]
 		}
 	}
@@ -114,7 +112,7 @@ func frames(b *kafkawire.Batch, subject string) []segment.Frame {
 }
 
 // resultOf sums up the results of a batch's records.
-func resultOf(records []fuse.Result, now time.Time) kafkawire.Produced {
+func resultOf(records []fuse.Result) kafkawire.Produced {
 	var failed *wire.Error
 	result := kafkawire.Produced{Offset: records[0].Offset}
 	for i := range records {
@@ -125,8 +123,6 @@ func resultOf(records []fuse.Result, now time.Time) kafkawire.Produced {
 			}
 		case r.Missing:
 			return failure(kerr.NotEnoughReplicas, wire.QueueChanging.Text())
-		case r.Duplicate && now.Sub(r.CreatedAt) > maxDuplicateAge:
-			return failure(kerr.OutOfOrderSequenceNumber, "the sequence number was used more than an hour ago")
 		case r.Offset != records[0].Offset+int64(i):
 			result = failure(kerr.DuplicateSequenceNumber, "the batch is stored, but not at consecutive offsets")
 		}
