@@ -172,3 +172,44 @@ func TestOnlyOneOfRacingKafkaBatchesIsStored(t *testing.T) {
 	}
 	p.wantStored(stored)
 }
+
+func (p kafkaProducer) wantInOrder(what string, sequences []int32, want ...bool) {
+	p.t.Helper()
+	var starts []kafkawire.BatchStart
+	for _, n := range sequences {
+		starts = append(starts, kafkawire.BatchStart{Queue: "t", Partition: wire.DefaultPartition, Producer: p.id, Epoch: p.epoch, Sequence: n})
+	}
+	body, _ := json.Marshal(starts)
+	var got []bool
+	if p.post(kafkawire.CheckSequences.Pattern, string(body), &got); !slices.Equal(got, want) {
+		p.t.Errorf("%s: %v are in order: %v, want %v", what, sequences, got, want)
+	}
+}
+
+func TestKafkaProducersHaveAPosition(t *testing.T) {
+	t.Parallel()
+	p := newKafkaProducer(t)
+	bumped, neighbour := p, p
+	bumped.epoch, neighbour.tenant = 1, uuid.New()
+	const last = 1<<31 - 1
+	p.wantInOrder("without a row", []int32{1}, false)
+	p.want("a first batch", last-1, "a", 1, nil)
+	p.want("a batch that wraps around", last, "b c", 2, nil)
+	p.wantInOrder("after it", []int32{last, 1, 2}, true, true, false)
+	neighbour.wantInOrder("for another tenant", []int32{1}, false)
+	p.want("a gap", 5, "d", 1, nil)
+	p.want("a batch in the gap", 1, "e", 1, nil)
+	p.wantInOrder("after the gap", []int32{6, 7}, true, false)
+
+	bumped.wantInOrder("before the epoch's first batch", []int32{1}, false)
+	bumped.want("a higher epoch", 0, "f", 1, nil)
+	bumped.wantInOrder("after it", []int32{1, 2}, true, false)
+	p.wantInOrder("a late request", []int32{6}, true)
+	p.want("a late request", 6, "f", 0, kerr.InvalidProducerEpoch)
+
+	p.alter("DELETE FROM queen.kafka_producers")
+	bumped.want("a retry after a move or an expiry", 0, "f", 0, nil)
+	bumped.want("the next batch", 1, "g", 1, nil)
+	p.want("a late request after that", 6, "f", 0, kerr.InvalidProducerEpoch)
+	p.wantStored("a b c d e f g")
+}

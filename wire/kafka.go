@@ -38,6 +38,7 @@ func init() {
 	add("delete-records", ClassQueueAdmin, CostRequest, AccessAdmin, FlowRemove, "queue_records_deleted")
 	add("group-topics", ClassConsume, CostSettle, AccessReadOnly, FlowRead, "")
 	add("epoch-ends", ClassConsumeOrRead, CostRequest, AccessReadOnly, FlowRead, "")
+	add("check-sequences", ClassProduce, CostRequest, AccessWriteOnly, FlowRead, "")
 }
 
 // KafkaRoute returns the route with the given path that gateways use for Kafka clients, or nil. Such routes are not in

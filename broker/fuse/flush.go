@@ -157,6 +157,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 	for _, p := range parts {
 		w.builder.Reset()
 		var raw int64
+		var producers []kafkawire.Producer
 		sealed := true
 		for _, i := range p.live {
 			it := &p.batch.items[i]
@@ -165,6 +166,9 @@ func (w *worker) encode(parts []part) []store.Segment {
 			w.hashes = append(w.hashes, it.hash()[:]...)
 			raw += int64(frame.StoredBytes())
 			sealed = sealed && frame.Encrypted
+			if from := it.push.producer; from != nil && (producers == nil || producers[len(producers)-1] != *from) {
+				producers = append(producers, *from)
+			}
 		}
 		w.cuts = append(w.cuts, len(w.blob), len(w.hashes)-16*len(p.live))
 		w.blob = w.builder.Append(w.blob)
@@ -179,6 +183,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 			Verified:     p.batch.verified,
 			DedupWindow:  p.batch.part.DedupWindow,
 			Sealed:       sealed,
+			Producers:    producers,
 		})
 	}
 	// Slice the buffers only now, because they may have moved while growing.
@@ -213,6 +218,8 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 		w.learn(p, v)
 	case store.PushDuplicate:
 		w.duplicates(p, v)
+	case store.PushFenced:
+		w.fenced(p, v)
 	case store.PushBusy:
 		if w.index < 0 { // even the blocking call did not get the row
 			w.fail(p, timeoutError(errors.New("push: the partition is held by another session")))
@@ -257,17 +264,22 @@ func (w *worker) duplicates(p *part, v *store.PushVerdict) {
 		return
 	}
 	w.failKafkaPushes(p, kafkawire.ErrWithheld, func(q *push) bool { return q.left < len(q.frames) })
-	for k, i := range p.live {
-		if !bt.items[i].done {
-			bt.keep(p.live[k:k+1], store.Watermark{Offset: v.LastOffset, Life: v.Life})
-		}
-	}
+	p.keepUndecided(store.Watermark{Offset: v.LastOffset, Life: v.Life})
 	if e := bt.entry; e != nil && e.complete {
 		switch {
 		case v.LastOffset < e.verified || v.Life != e.life:
 			w.cacheStale = true
 		case v.LastOffset > e.verified:
 			e.stale = true
+		}
+	}
+}
+
+// keepUndecided leaves the frames without a result for the next flush.
+func (p *part) keepUndecided(verified store.Watermark) {
+	for k, i := range p.live {
+		if !p.batch.items[i].done {
+			p.batch.keep(p.live[k:k+1], verified)
 		}
 	}
 }

@@ -11,7 +11,8 @@ import (
 )
 
 // StartKafka is StartFor for the batch of an idempotent Kafka producer, which must not be empty. All its frames are stored or
-// none: if some are duplicates, the others fail with kafkawire.ErrWithheld.
+// none: if some are duplicates, the others fail with kafkawire.ErrWithheld. All fail with kafkawire.ErrFenced if the
+// partition has a batch of a higher epoch.
 func (f *Fuser) StartKafka(span tracing.Span, p store.Partition, from *kafkawire.Producer, frames []segment.Frame, out []Result, done func()) {
 	q := newPush(frames, out[:len(frames)], done)
 	q.span, q.producer = span, from
@@ -36,6 +37,12 @@ func (w *worker) withholdRepeatedProducers(bt *batch) {
 		seen[q.producer.ID] = true
 		return false
 	})
+}
+
+// fenced fails the pushes of outdated producers, and keeps the others for the next flush.
+func (w *worker) fenced(p *part, v *store.PushVerdict) {
+	w.failKafkaPushes(p, kafkawire.ErrFenced, func(q *push) bool { return slices.Contains(v.Fenced, q.producer.ID) })
+	p.keepUndecided(p.batch.verified)
 }
 
 // failKafkaPushes fails the undecided frames of the matching Kafka pushes in a part.

@@ -32,6 +32,11 @@ func TestKafkaBatchesInOneSegmentGetTheirOwnResults(t *testing.T) {
 			{nil, []string{"c", "d"}, "[d1 2]"},
 			{&kafkawire.Producer{ID: 3}, []string{"e"}, "[3]"},
 		},
+		{
+			{nil, []string{"f"}, "[4]"},
+			{&kafkawire.Producer{ID: 2}, []string{"g"}, "[invalid_request/none]"},
+			{&kafkawire.Producer{ID: 3}, []string{"h"}, "[5]"},
+		},
 	} {
 		// Pushes share a segment if they arrive before Run, and no cache separates them.
 		f := fuse.New(slog.New(slog.DiscardHandler), s, fuse.Config{DedupCacheBytes: -1}, func([]fuse.Landed) {})

@@ -41,6 +41,7 @@ var tableBounds = map[string]bound{
 	"replays":             {other: "the newest 100,000 of a tenant, each with an error of 256 characters"},
 	"log_spans":           {other: "at most 10,000 per cursor, each for unfinished messages, with an error of 256 characters"},
 	"cancelled_jobs":      {other: "at most 10,000 per cursor; deleted with their messages, or by expire_cancels"},
+	"kafka_producers":     {other: "the newest 100,000 of a tenant, for a day; see purge_kafka_producers"},
 	"kafka_subscriptions": {other: "at most 10,000 per tenant"},
 	"redrives":            {other: "4 running per tenant; 1,000 ended ones, with their filters cut short"},
 	"queue_metrics":       {other: "expires, see PurgeHistory"},

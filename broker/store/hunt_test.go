@@ -74,6 +74,9 @@ func (h *hunter) segments() (segs []Segment) {
 		if h.IntN(8) == 0 {
 			s.Claims = []Claim{{Candidates: []int64{p.ID}, Group: h.group(), Worker: uuid.New(), Lease: time.Millisecond, MaxPartitions: 1}}
 		}
+		if h.IntN(4) == 0 {
+			s = fromProducer(s, h.Int64N(3), int16(h.IntN(2)))
+		}
 		segs = append(segs, s)
 	}
 	return segs

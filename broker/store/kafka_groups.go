@@ -38,7 +38,7 @@ ON CONFLICT (tenant_id, group_name, id) DO UPDATE SET client_id = $5, client_hos
 	deleteKafkaMember = statement(`DELETE FROM queen.kafka_members WHERE tenant_id = $1 AND group_name = $2 AND id = $3`)
 	deleteKafkaGroup  = statement(`SELECT queen.delete_kafka_groups($1, ARRAY[$2::text])`)
 	touchKafkaMember  = statement(`SELECT known, due, state, generation, joined_for FROM queen.touch_kafka_member($1, $2, $3)`)
-	purgeKafkaGroups  = statement(`SELECT queen.purge_kafka_groups(NULL, 100)`)
+	purgeKafkaGroups  = statement(`SELECT queen.purge_kafka_groups(NULL, 100) + queen.purge_kafka_producers(100000, 10000)`)
 
 	// Groups with live members, and as Empty those that have only cursors.
 	listKafkaGroups = statement(`WITH live AS (
@@ -175,7 +175,8 @@ func (s *Store) TouchKafkaMember(ctx context.Context, tenant uuid.UUID, group, m
 	return st, err
 }
 
-// PurgeKafkaGroups deletes some Kafka groups whose members have all expired, and returns how many. Their offsets stay.
+// PurgeKafkaGroups deletes some Kafka groups whose members have all expired, and some old positions of producers. It returns
+// how many of both. The offsets of the groups stay.
 func (s *Store) PurgeKafkaGroups(ctx context.Context) (removed int64, err error) {
 	err = s.commit(ctx, "purge Kafka groups", purgeKafkaGroups, nil, []any{&removed})
 	return removed, err

@@ -196,6 +196,9 @@ var uidProbes = []ownerProbe{
 	{pushBundle.sql, func(c *caller) bool {
 		return noError(c.store.PushBundleWait(c.ctx, c.newSegment()))[0].Status != PushMissing
 	}},
+	{pushKafkaBundle.sql, func(c *caller) bool {
+		return noError(c.store.PushBundleWait(c.ctx, []Segment{fromProducer(c.newSegment()[0], 7, 0)}))[0].Status != PushMissing
+	}},
 	{transactCall.sql, func(c *caller) bool {
 		return noError(c.store.Transact(c.ctx, &Transaction{Tenant: c.tenant, Pushes: c.newSegment()})).Pushes[0].Status != PushMissing
 	}},

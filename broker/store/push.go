@@ -9,13 +9,20 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
-var pushBundle = hotStatement("push", `SELECT ordinal, status, frame, at_offset, last_offset, created_at,
+const pushColumns = `SELECT ordinal, status, frame, at_offset, last_offset, created_at,
   status = 1 AND queen.was_cancelled(($2::bigint[])[ordinal], at_offset)
-FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`, true)
+`
+
+var (
+	pushBundle      = hotStatement("push", pushColumns+`FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`, true)
+	pushKafkaBundle = hotStatement("push with Kafka producers",
+		pushColumns+`FROM queen.push_kafka_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)`, true)
+)
 
 // PushBundle stores many segments in one statement and one commit. Verdicts are in input order; each segment stands
 // for itself, so one that is busy, missing, plaintext or holds a duplicate leaves the others stored.
@@ -72,11 +79,15 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	c.transactionSegments(segs, order, life)
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
 	c.optionalUUIDs(n, func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
+	routine := pushBundle
+	if c.kafkaProducers(segs, order) {
+		routine = pushKafkaBundle
+	}
 
 	answered := 0
-	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, c, func(row [][]byte) {
+	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, routine, c, func(row [][]byte) {
 		v := &verdicts[order[asInt4(row[0])-1]]
-		if v.read(row, life); len(v.Dups) <= 1 { // a segment has a row for each duplicate
+		if v.read(row, life); len(v.Dups)+len(v.Fenced) <= 1 { // a segment has a row for each of these
 			answered++
 		}
 	})
@@ -119,7 +130,28 @@ func (v *PushVerdict) read(row [][]byte, life pg.Life) {
 	case PushDuplicate:
 		v.LastOffset = asInt8(row[4])
 		v.Dups = append(v.Dups, Dup{Frame: int(asInt4(row[2])), Offset: asInt8(row[3]), CreatedAt: asTime(row[5]), Cancelled: asBool(row[6])})
+	case PushFenced:
+		v.Fenced = append(v.Fenced, asInt8(row[3]))
 	}
+}
+
+// kafkaProducers writes the further parameters of pushKafkaBundle if a segment has producers, and reports whether one has.
+func (c *call) kafkaProducers(segs []Segment, order []int) bool {
+	var ordinals []int32
+	var all []kafkawire.Producer
+	for i, at := range order {
+		for _, p := range segs[at].Producers {
+			ordinals, all = append(ordinals, int32(i+1)), append(all, p)
+		}
+	}
+	if all == nil {
+		return false
+	}
+	c.int4s(len(all), func(i int) int32 { return ordinals[i] })
+	c.int8s(len(all), func(i int) int64 { return all[i].ID })
+	c.int4s(len(all), func(i int) int32 { return int32(all[i].Epoch) })
+	c.int4s(len(all), func(i int) int32 { return all[i].Next })
+	return true
 }
 
 // transactionSegments writes the parameters from partitions to hashes, which pushes and transactions have in common.

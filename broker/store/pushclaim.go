@@ -29,7 +29,7 @@ type pushedClaim struct {
 }
 
 // pushAndClaim runs the push in c and the claims of segs in one commit, and returns a result per claim.
-func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, c *call, each func([][]byte)) ([][]Claimed, error) {
+func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, push *hot, c *call, each func([][]byte)) ([][]Claimed, error) {
 	var all []Claim
 	var of []*Segment
 	for i := range segs {
@@ -45,11 +45,11 @@ func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, c *call, 
 		}
 	}
 	if len(claims) == 0 {
-		return b.results, runOn(ctx, conn, pushBundle, c, each)
+		return b.results, runOn(ctx, conn, push, c, each)
 	}
 	lease := leasePushed(claims, b.life)
 	defer lease.call.release()
-	completed, err := commitTogether(conn, execution{pushBundle, c, each}, lease)
+	completed, err := commitTogether(conn, execution{push, c, each}, lease)
 	if err != nil && completed == 1 && wire.AsError(err).Outcome == wire.OutcomeNone {
 		return nil, errClaimFailed
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -80,6 +81,10 @@ type Segment struct {
 	// It leases only messages of this segment, and only if its group has no earlier ones left.
 	// Those with AutoAck, Conflate, a Delay or a Window are skipped.
 	Claims []Claim
+
+	// Producers has the idempotent Kafka producers with a batch in the segment, each once. Only PushBundle and PushBundleWait
+	// check and store their positions.
+	Producers []kafkawire.Producer
 }
 
 // Life is a life of the database, as package pg numbers them.
@@ -116,6 +121,7 @@ const (
 	PushBusy                        // nothing written: another session holds the partition row
 	PushMissing                     // nothing written: the partition does not exist (deleted); provision again
 	PushPlain                       // nothing written: the queue is encrypted and the segment is not Sealed; look the partition up again
+	PushFenced                      // nothing written: Fenced names the Kafka producers whose epoch is outdated
 )
 
 // Dup is a frame that was seen before.
@@ -135,6 +141,7 @@ type PushVerdict struct {
 	LastOffset int64     // of the partition as seen under the lock, after this push (PushStored, PushDuplicate)
 	Life       pg.Life   // of the database, in which all this is so
 	Dups       []Dup     // PushDuplicate: in frame order, each with its lowest original offset
+	Fenced     []int64   // PushFenced: ids of Segment.Producers
 	Claimed    []Claimed // ClaimTook or not, for each of Segment.Claims; nil: nothing was taken
 }
 

@@ -121,6 +121,7 @@ func (w *world) fill(name string) tenancy {
 	w.exec(`SELECT queen.set_group_paused($1, $2, $3, true)`, of.id, wire.QueueModeGroup, "other")
 	must(joinKafkaGroup(w.ctx, w.store, of.id, "kafka", "m", nil))
 	w.exec(`INSERT INTO queen.kafka_subscriptions VALUES ($1, 'other', 'stopped', 1, now() + interval '1 day')`, of.id)
+	w.exec(`INSERT INTO queen.kafka_producers VALUES ($1, 7, $2, now(), 1, 0)`, ps[0].ID, of.id)
 	must(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}))
 	_, err = w.store.StartRedrive(w.ctx, &Redrive{Tenant: of.id, Filter: LetterFilter{Queue: "sales.orders"}, Rate: 1})
 	must(err)

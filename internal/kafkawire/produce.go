@@ -23,9 +23,9 @@ type Batch struct {
 
 // Producer is the position of an idempotent producer in one partition.
 type Producer struct {
-	ID    int64 `json:"id"`
-	Epoch int16 `json:"epoch"`
-	Next  int32 `json:"next"` // the sequence number after its last record
+	ID    int64
+	Epoch int16
+	Next  int32 // the sequence number after its last record
 }
 
 // Producer returns the position after the batch, or nil if its producer is not idempotent.
@@ -40,6 +40,18 @@ func (b *Batch) Producer() *Producer {
 // producer has another batch in the same segment. The broker verifies the duplicates, and pushes the record again.
 var ErrWithheld = &wire.Error{
 	Code: wire.BrokerOverloaded, Detail: "another request of the same Kafka producer is being stored; retry", Outcome: wire.OutcomeNone,
+}
+
+// ErrFenced is the result of a record whose producer has since written to the partition with a higher epoch.
+var ErrFenced = &wire.Error{Code: wire.InvalidRequest, Detail: "the producer has written with a higher epoch", Outcome: wire.OutcomeNone}
+
+// BatchStart identifies the first record of an idempotent batch.
+type BatchStart struct {
+	Queue     string `json:"queue"`
+	Partition string `json:"partition"`
+	Producer  int64  `json:"producer"`
+	Epoch     int16  `json:"epoch"`
+	Sequence  int32  `json:"sequence"`
 }
 
 // AppendHeader appends the start of a batch of count records.
@@ -77,6 +89,8 @@ type Produced struct {
 // REQUEST_TIMED_OUT. THROTTLING_QUOTA_EXCEEDED would make most of them drop the records.
 func ProduceError(e *wire.Error) *kerr.Error {
 	switch status := e.Code.Status(); {
+	case e == ErrFenced:
+		return kerr.InvalidProducerEpoch
 	case e.Outcome == wire.OutcomeUnknown:
 		return kerr.RequestTimedOut
 	case Temporary(e):

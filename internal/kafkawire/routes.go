@@ -41,6 +41,7 @@ var (
 // Routes with bodies of their own. All but Produce use JSON, which the audit log can show.
 var (
 	Produce         = route("produce")           // see Batch; responds with []Produced
+	CheckSequences  = route("check-sequences")   // []BatchStart; responds with a bool for each: it is known to leave no gap
 	Topics          = route("topics")            // names, or null for all; responds with []Topic
 	AutoCreateTopic = route("auto-create-topic") // TopicChange; responds with Topic
 	CreateTopic     = route("create-topic")      // TopicChange; responds with Topic

@@ -255,6 +255,18 @@ CREATE TABLE queen.kafka_members (
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.kafka_members FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
 CREATE TRIGGER track_subscriptions AFTER INSERT OR UPDATE OF metadata ON queen.kafka_members FOR EACH ROW EXECUTE FUNCTION queen.track_kafka_subscriptions();
 
+CREATE TABLE queen.kafka_producers (
+    partition_id bigint NOT NULL,
+    producer_id bigint NOT NULL,
+    tenant_id uuid NOT NULL,
+    written_at timestamp with time zone NOT NULL,
+    next_sequence integer NOT NULL,
+    epoch smallint NOT NULL,
+    PRIMARY KEY (partition_id, producer_id),
+    FOREIGN KEY (partition_id) REFERENCES queen.log_partitions(id) ON DELETE CASCADE
+);
+CREATE INDEX kafka_producers_age ON queen.kafka_producers USING btree (tenant_id, written_at);
+
 CREATE TABLE queen.kafka_subscriptions (
     tenant_id uuid NOT NULL,
     queue text COLLATE "C" NOT NULL,

@@ -93,6 +93,7 @@ func (api *API) Routes() httpapi.Routes {
 		kafkawire.CreateTopic.Op:     withJSON(api.changeTopic),
 		kafkawire.AlterTopic.Op:      withJSON(api.changeTopic),
 		kafkawire.Produce.Op:         api.produce,
+		kafkawire.CheckSequences.Op:  api.checkSequences,
 		kafkawire.Fetch.Op:           withKafka(api.fetch),
 		kafkawire.ListOffsets.Op:     withKafka(api.listOffsets),
 		kafkawire.EpochEnds.Op:       withKafka(api.epochEnds),

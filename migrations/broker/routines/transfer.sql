@@ -53,6 +53,7 @@ LANGUAGE sql IMMUTABLE AS $$
         ('kv_usage', 'live', NULL, NULL),
         ('timer_counts', 'live', NULL, NULL),
         ('ephemeral_queues', 'live', NULL, NULL),
+        ('kafka_producers', 'local', NULL, NULL),
         ('cursor_moves', 'local', NULL, NULL),
         ('retained_ledger', 'local', NULL, NULL),
         ('broker_metrics', 'cell', NULL, NULL),

@@ -411,6 +411,15 @@ func TestANewConnectionStoresNothingBeforeTheClientRetries(t *testing.T) {
 			t.Errorf("of the sequence numbers %v, only the last may be pushed: %+v", sent, s.pushes)
 		}
 	}
+	for response, want := range map[string]int{"[true]": 1, "[false]": 0, "no route": 0} {
+		s := newScripted(nil)
+		if s.topics = response; response == "no route" {
+			s.refusal = &wire.Error{Code: wire.NoSuchRoute}
+		}
+		if s.serve(t, login, at(11)); len(s.pushes) != want {
+			t.Errorf("%d pushes after the broker's check returned %s, want %d", len(s.pushes), response, want)
+		}
+	}
 }
 
 func TestConnectionsEndOnWhatTheyCannotServe(t *testing.T) {

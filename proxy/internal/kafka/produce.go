@@ -64,7 +64,7 @@ func (b *batch) fail(code int16, message *string) {
 // produce responds after the commit, whatever acks says.
 func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 	resp := &kmsg.ProduceResponse{Topics: make([]kmsg.ProduceResponseTopic, len(req.Topics))}
-	var all, valid []*batch
+	var all []*batch
 	c.sequences.trim()
 	for i, t := range req.Topics {
 		resp.Topics[i] = kmsg.ProduceResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))}
@@ -72,22 +72,24 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 			b := &batch{topic: t.Topic, out: &resp.Topics[i].Partitions[j]}
 			b.out.Default()
 			b.out.Partition = p.Partition
-			switch e, message := b.read(req, p.Records); {
-			case e != nil:
+			if e, message := b.read(req, p.Records); e != nil {
 				b.fail(e.Code, &message)
-			case req.Acks != 0 && !c.sequences.admit(b):
-				b.fail(kerr.NotEnoughReplicas.Code, new("the batch needs one retry, which keeps the producer's batches in order"))
-				continue // the connection stays open for that retry
-			default:
-				valid = append(valid, b)
 			}
 			all = append(all, b)
 		}
 	}
+	patience := min(time.Duration(req.TimeoutMillis)*time.Millisecond*4/5, maxProduceDelay)
+	if req.Acks != 0 {
+		c.checkSequences(all, c.start.Add(patience))
+		// These leave the list, so that the connection stays open for their retry.
+		for _, b := range extract(&all, func(b *batch) bool { return !b.failed() && !c.sequences.admit(b) }) {
+			b.fail(kerr.NotEnoughReplicas.Code, new("the batch needs one retry, which keeps the producer's batches in order"))
+		}
+	}
+	valid := slices.DeleteFunc(slices.Clone(all), (*batch).failed)
 	if req.Acks == 0 {
 		c.storeUnacked(valid)
 	} else if len(valid) > 0 {
-		patience := min(time.Duration(req.TimeoutMillis)*time.Millisecond*4/5, maxProduceDelay)
 		if throttle := c.storeAll(valid, c.start.Add(patience)); c.needsThrottle(throttle, patience) {
 			resp.ThrottleMillis = throttle
 		}

@@ -1,15 +1,20 @@
 package kafka
 
 import (
+	"encoding/json"
 	"hash/maphash"
 	"math"
+	"time"
+
+	"github.com/queengate/queengate/internal/kafkawire"
 )
 
 // sequences keeps the batches of idempotent producers in order across connections.
 //
 // A client can lose a batch with one connection and send the following batch on the next, before it notices. So a connection
-// refuses the first batch that it sees for a partition, unless that is the producer's very first. Clients retry from their
-// oldest unacknowledged batch, so the retry is safe to store. From there on, closing after a failure keeps the order.
+// refuses the first batch that it sees for a partition, unless that is the producer's very first or a broker knows that it leaves
+// no gap. Clients retry from their oldest unacknowledged batch, so the retry is safe to store. From there on, closing after a
+// failure keeps the order.
 type sequences struct {
 	seed    maphash.Seed
 	refused map[uint64]int32 // by producer and partition: the sequence number of the refused batch, or inOrder
@@ -56,5 +61,37 @@ func (s *sequences) admit(b *batch) bool {
 func (s *sequences) postpone(b *batch) {
 	if key := s.key(b); s.refused[key] == inOrder {
 		s.refused[key] = b.FirstSequence
+	}
+}
+
+// checkSequences asks a broker about the batches that admit would refuse as the first of their partition. After any error they
+// just need their retry, as with a broker of an earlier release, which lacks the route.
+func (c *conn) checkSequences(batches []*batch, deadline time.Time) {
+	var keys []uint64
+	var starts []kafkawire.BatchStart
+	for _, b := range batches {
+		if b.failed() || b.ProducerID < 0 || b.FirstSequence == 0 {
+			continue
+		}
+		key := c.sequences.key(b)
+		if _, seen := c.sequences.refused[key]; !seen && len(keys) < kafkawire.MaxPartitions {
+			keys, starts = append(keys, key), append(starts, kafkawire.BatchStart{
+				Queue: b.topic, Partition: kafkawire.PartitionName(b.out.Partition), Producer: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: b.FirstSequence,
+			})
+		}
+	}
+	if keys == nil {
+		return
+	}
+	body, _ := json.Marshal(starts) // plain structs
+	resp, _ := c.session.Do(&Call{Route: kafkawire.CheckSequences, Target: starts[0].Queue, Body: body, MaxDelay: time.Until(deadline), Unbilled: true})
+	var follows []bool
+	if c.check(resp) != nil || decodeJSON(resp, &follows) != nil || len(follows) != len(keys) {
+		return
+	}
+	for i, key := range keys {
+		if follows[i] {
+			c.sequences.refused[key] = inOrder
+		}
 	}
 }
