@@ -97,9 +97,11 @@ func TestKafkaClients(t *testing.T) {
 	tools.administer(console.offsetAt("t", -1))
 }
 
-func (s *twoCells) startKafkaPipes(t *testing.T) (pipes kafkaPipes) {
+// kafkaClients returns the command line of each client's program. With REPORT in its environment, a program logs the result of
+// each send instead of ending after an error. IDEMPOTENT turns idempotence on where that is not the default.
+func kafkaClients(t *testing.T) map[string][]string {
 	dir := kafkaPrograms(t)
-	for name, command := range map[string][]string{
+	return map[string][]string{
 		"java":            javaCommand(dir, "JavaClient"),
 		"spring":          javaCommand(dir, "SpringClient"),
 		"kafka-python":    {"env", "PYTHONPATH=" + filepath.Join(dir, "python"), "python3", filepath.Join(dir, "python_client.py")},
@@ -111,7 +113,11 @@ func (s *twoCells) startKafkaPipes(t *testing.T) (pipes kafkaPipes) {
 		"kafka-go":        {filepath.Join(dir, "goclients"), "kafka-go"},
 		"sarama":          {filepath.Join(dir, "goclients"), "sarama"},
 		"sarama-2.8":      {filepath.Join(dir, "goclients"), "sarama-2.8"},
-	} {
+	}
+}
+
+func (s *twoCells) startKafkaPipes(t *testing.T) (pipes kafkaPipes) {
+	for name, command := range kafkaClients(t) {
 		p := s.newKafkaPipe(t, name)
 		p.input = p.start(command)
 		pipes = append(pipes, p)

@@ -51,15 +51,26 @@ func kafkaCall[Response kmsg.Response](c kafkaConn, req kmsg.Request) Response {
 func (c kafkaConn) exchange(req kmsg.Request) (kmsg.Response, error) {
 	c.k.Helper()
 	c.send(req)
-	var size uint32
-	if err := binary.Read(c, binary.BigEndian, &size); err != nil {
+	frame, err := readKafkaFrame(c)
+	if err != nil {
 		return nil, err
 	}
-	frame := make([]byte, size)
-	if _, err := io.ReadFull(c, frame); err != nil {
+	return decodeKafkaResponse(req, frame)
+}
+
+// readKafkaFrame returns a request or response with its size.
+func readKafkaFrame(from io.Reader) ([]byte, error) {
+	frame := make([]byte, 4)
+	if _, err := io.ReadFull(from, frame); err != nil {
 		return nil, err
 	}
-	resp, body := req.ResponseKind(), frame[4:]
+	frame = append(frame, make([]byte, binary.BigEndian.Uint32(frame))...)
+	_, err := io.ReadFull(from, frame[4:])
+	return frame, err
+}
+
+func decodeKafkaResponse(req kmsg.Request, frame []byte) (kmsg.Response, error) {
+	resp, body := req.ResponseKind(), frame[8:]
 	if resp.IsFlexible() && kmsg.Key(req.Key()) != kmsg.ApiVersions {
 		body = body[1:] // the header's tagged fields
 	}

@@ -41,6 +41,8 @@ func TestKafka(t *testing.T) {
 		"truncation":   kafkaDeleteRecords,
 		"limits":       kafkaHardLimits,
 		"transactions": kafkaTransactionsAreRefused,
+		"repeats":      kafkaWritesCanBeRepeated,
+		"retries":      kafkaJSSendsDuringARetry,
 		"kcat":         kafkaWithKcat,
 		"python":       kafkaWithPython,
 		"kafkajs":      kafkaWithKafkaJS,

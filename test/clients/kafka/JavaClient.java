@@ -39,7 +39,7 @@ public class JavaClient {
         }
         new Thread(JavaClient::consume).start();
         try (var producer = new KafkaProducer<>(Pipe.login(), new StringSerializer(), new StringSerializer())) {
-            Pipe.forEachLine(line -> producer.send(new ProducerRecord<>("t", line), (stored, error) -> Pipe.check(error)));
+            Pipe.forEachLine(line -> producer.send(new ProducerRecord<>("t", line), (stored, error) -> Pipe.report(line, error)));
         }
     }
 }

@@ -30,6 +30,15 @@ final class Pipe {
         }
     }
 
+    /** Prints the result of a send if REPORT is set, and otherwise checks it. */
+    static void report(String line, Throwable error) {
+        if (System.getenv("REPORT") == null) {
+            check(error);
+        } else {
+            System.err.println(error == null ? "confirmed <" + line + ">" : "failed <" + line + "> " + error);
+        }
+    }
+
     /** Ends the program after an error, from any thread. */
     static void check(Throwable error) {
         if (error != null) {

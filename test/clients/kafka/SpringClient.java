@@ -42,7 +42,7 @@ public class SpringClient {
     public static void main(String[] args) throws Exception {
         try (var context = new AnnotationConfigApplicationContext(SpringClient.class)) {
             var template = new KafkaTemplate<>(new DefaultKafkaProducerFactory<>(Pipe.login(), new StringSerializer(), new StringSerializer()));
-            Pipe.forEachLine(line -> template.send("t", line).whenComplete((stored, error) -> Pipe.check(error)));
+            Pipe.forEachLine(line -> template.send("t", line).whenComplete((stored, error) -> Pipe.report(line, error)));
         }
     }
 }

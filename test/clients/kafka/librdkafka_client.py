@@ -21,15 +21,20 @@ def check(error: KafkaError | None, _: Message) -> None:
         sys.exit(str(error))
 
 
+def report(error: KafkaError | None, record: Message) -> None:
+    line = record.value().decode()
+    sys.stderr.write(f"confirmed <{line}>\n" if error is None else f"failed <{line}> {error}\n")
+
+
 def produce() -> None:
     for line in sys.stdin:
-        producer.produce("t", line.strip(), on_delivery=check)
+        producer.produce("t", line.strip(), on_delivery=report if "REPORT" in os.environ else check)
 
 
 admin = AdminClient(login)
 admin.create_topics([NewTopic("t", 1, 1)])["t"].result()
 
-producer = Producer(login)
+producer = Producer({**login, "enable.idempotence": "IDEMPOTENT" in os.environ, **dict(setting.split("=") for setting in sys.argv[1:])})
 threading.Thread(target=produce, daemon=True).start()
 consumer = Consumer({**login, "group.id": "g", "auto.offset.reset": "earliest"})
 consumer.subscribe(["t"])

@@ -21,6 +21,7 @@ import (
 var (
 	brokers, key = []string{os.Getenv("KAFKA")}, os.Getenv("KEY")
 	ctx          = context.Background()
+	reports      = os.Getenv("REPORT") != ""
 )
 
 func main() {
@@ -47,6 +48,18 @@ func check(err error) {
 	}
 }
 
+// report prints the result of a send if REPORT is set, and otherwise checks it.
+func report(line any, err error) {
+	switch {
+	case !reports:
+		check(err)
+	case err == nil:
+		log.Printf("confirmed <%s>", line)
+	default:
+		log.Printf("failed <%s> %v", line, err)
+	}
+}
+
 func forEachLine(send func(string)) {
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		send(input.Text())
@@ -58,7 +71,7 @@ func runFranzGo() {
 		kgo.AllowAutoTopicCreation(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
 	check(err)
 	go forEachLine(func(line string) {
-		client.Produce(ctx, &kgo.Record{Topic: "t", Value: []byte(line)}, func(_ *kgo.Record, err error) { check(err) })
+		client.Produce(ctx, &kgo.Record{Topic: "t", Value: []byte(line)}, func(_ *kgo.Record, err error) { report(line, err) })
 	})
 	lossy := false // it has read a record that the test is going to lose
 	for {
@@ -83,8 +96,11 @@ func runKafkaGo() {
 	check(created.Errors["t"])
 
 	writer := &kafka.Writer{Addr: client.Addr, Topic: "t", Transport: &kafka.Transport{SASL: login}}
+	if reports { // by default it asks for no response
+		writer.RequiredAcks = kafka.RequireAll
+	}
 	go forEachLine(func(line string) { // a write waits a second for others to join its batch
-		go func() { check(writer.WriteMessages(ctx, kafka.Message{Value: []byte(line)})) }()
+		go func() { report(line, writer.WriteMessages(ctx, kafka.Message{Value: []byte(line)})) }()
 	})
 
 	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: brokers, GroupID: "g", Topic: "t", Dialer: &kafka.Dialer{SASLMechanism: login}})
@@ -116,9 +132,21 @@ func runSarama(version sarama.KafkaVersion) {
 	check(admin.AlterConfig(sarama.TopicResource, "t", map[string]*string{"retention.ms": new("3600000")}, false))
 	check(admin.Close())
 
+	if config.Producer.Return.Successes = reports; os.Getenv("IDEMPOTENT") != "" {
+		config.Producer.Idempotent, config.Producer.RequiredAcks, config.Net.MaxOpenRequests = true, sarama.WaitForAll, 1
+	}
 	producer, err := sarama.NewAsyncProducer(brokers, config)
 	check(err)
-	go func() { check(<-producer.Errors()) }()
+	go func() {
+		for {
+			select {
+			case m := <-producer.Successes():
+				report(m.Value, nil)
+			case e := <-producer.Errors():
+				report(e.Msg.Value, e)
+			}
+		}
+	}()
 	go forEachLine(func(line string) {
 		producer.Input() <- &sarama.ProducerMessage{Topic: "t", Value: sarama.StringEncoder(line)}
 	})

@@ -21,10 +21,18 @@ def fail(error: BaseException) -> None:
     os._exit(1)
 
 
+def report(line: str, result: object) -> None:
+    sys.stderr.write(f"failed <{line}> {result!r}\n" if isinstance(result, BaseException) else f"confirmed <{line}>\n")
+
+
 def produce() -> None:
-    producer = KafkaProducer(**login)
+    producer = KafkaProducer(**login, enable_idempotence="IDEMPOTENT" in os.environ)
     for line in sys.stdin:
-        producer.send("t", line.strip().encode()).add_errback(fail)
+        sent = producer.send("t", line.strip().encode())
+        if "REPORT" in os.environ:
+            sent.add_both(report, line.strip())
+        else:
+            sent.add_errback(fail)
 
 
 admin = KafkaAdminClient(**login)

@@ -1,0 +1,155 @@
+//go:build system && long
+
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
+)
+
+// TestKafkaClientRetries applies four faults to each write of each client's producer and consumer, and compares the results of
+// the sends with the records that are stored and read.
+func TestKafkaClientRetries(t *testing.T) {
+	t.Parallel()
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
+	run := func(name string, test func(*kafkaCluster)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(newKafkaCluster(t, s.newCluster(t, "")))
+		})
+	}
+	for name := range kafkaClients(t) {
+		modes := []bool{true, false}
+		switch name {
+		case "java", "spring", "franz-go":
+			modes = modes[:1]
+		case "kafka-go":
+			modes = modes[1:]
+		}
+		for _, idempotent := range modes {
+			for _, fault := range []string{"lost", "late", "limited", "newer"} {
+				run(fmt.Sprintf("%s/idempotent=%t/%s", name, idempotent, fault), func(k *kafkaCluster) {
+					c := k.newRetryingClient(name)
+					c.runWithFault(fault, idempotent)
+					c.compare(fault, idempotent)
+				})
+			}
+		}
+		if strings.HasPrefix(name, "librdkafka") {
+			run(name+"/abandoned", func(k *kafkaCluster) { kafkaAbandonedRequestsAreFenced(k.newRetryingClient(name)) })
+		}
+	}
+	run("kafkajs/reconnect", kafkaJSKeepsItsOrderOnANewConnection)
+}
+
+func (c *retryingClient) runWithFault(name string, idempotent bool) {
+	released := make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	defer release()
+	fault := loseResponse
+	switch name {
+	case "late":
+		fault = func(x kafkaExchange) []byte {
+			_ = x.client.Close()
+			<-released
+			return loseResponse(x)
+		}
+	case "limited":
+		exhausted := c.exhaustedKey()
+		fault = func(x kafkaExchange) []byte {
+			x.logIn(exhausted)
+			defer x.logIn(c.c.full)
+			return c.proxy.forwardRefused(x)
+		}
+	}
+	writes := []kmsg.Key{kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.OffsetCommit}
+	// After a closed connection, kafkajs and sarama fail to start instead of repeating InitProducerId.
+	if idempotent && (name == "limited" || c.name != "kafkajs" && !strings.HasPrefix(c.name, "sarama")) {
+		writes = append(writes, kmsg.InitProducerID)
+	}
+	over := map[kmsg.Key]func() bool{}
+	for _, key := range writes {
+		over[key] = c.proxy.next(key, fault)
+	}
+	c.launch(idempotent)
+	if name == "newer" {
+		c.interrupt(fault, "retried", "newer-1", "newer-2", "newer-3")
+	} else {
+		over[kmsg.Produce] = c.proxy.next(kmsg.Produce, fault)
+		c.send("retried")
+	}
+	c.settle()
+	c.send("later-1", "later-2", "later-3")
+	c.settle()
+	release()
+	for key, done := range over {
+		c.await("the fault of "+key.Name(), done)
+	}
+	c.send("last") // some clients replace a failed commit only after another record
+	c.settle()
+	c.await("the commit", func() bool { return c.committed("g") == c.offsetAt("t", -1) })
+}
+
+func (c *retryingClient) compare(fault string, idempotent bool) {
+	stored, confirmed := c.storedValues("t"), c.confirmed()
+	for _, call := range c.calls {
+		// kafkajs reuses sequence numbers during a retry, and platformatic whenever sends overlap, as the numbered ones do.
+		mayFail := idempotent && (c.name == "kafkajs" && strings.HasPrefix(call, "newer") || c.name == "platformatic" && strings.Contains(call, "-"))
+		if ok := slices.Contains(confirmed, call); ok != slices.Contains(stored, call) || !ok && !mayFail {
+			c.Fatalf("%q: stored are %v\n%s", call, stored, &c.log)
+		}
+	}
+	// Without idempotence, a request that has reached the gateway twice is stored twice.
+	if !idempotent && fault != "limited" {
+		return
+	}
+	if !idempotent || c.name == "kafkajs" { // their overlapping sends have no order
+		slices.Sort(stored)
+		slices.Sort(confirmed)
+	}
+	if !slices.Equal(stored, confirmed) {
+		c.Errorf("stored are %v, want %v", stored, confirmed)
+	}
+}
+
+// librdkafka gives up a request at its message timeout, and continues with a higher epoch.
+func kafkaAbandonedRequestsAreFenced(c *retryingClient) {
+	c.launch(true, "message.timeout.ms=15000")
+	released := make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	defer release()
+	over := c.proxy.next(kmsg.Produce, func(x kafkaExchange) []byte {
+		<-released
+		return loseResponse(x)
+	})
+	c.send("abandoned")
+	c.settle()
+	c.send("newer")
+	c.settle()
+	release()
+	c.await("the late request", over)
+	c.wantConfirmedStored("newer")
+}
+
+func kafkaJSKeepsItsOrderOnANewConnection(k *kafkaCluster) {
+	c := k.newRetryingClient("kafkajs").launch(true)
+	for client := range c.proxy.clients.Range {
+		k.ok(client.(*net.TCPConn).CloseWrite())
+		c.await("the client to close its side", func() bool {
+			_, open := c.proxy.clients.Load(client)
+			return !open
+		})
+	}
+	c.send("a", "b")
+	if c.settle(); !slices.Equal(k.storedValues("t"), c.calls) {
+		k.Errorf("stored are %v\n%s", k.storedValues("t"), &c.output)
+	}
+}
