@@ -35,6 +35,7 @@ func (r *run) serveKafka(events *json.Decoder) error {
 			Event, Text string
 			Value       payload
 			Offset      int64
+			Heartbeat   int64
 		}
 		if err := events.Decode(&e); err != nil {
 			return err
@@ -50,6 +51,9 @@ func (r *run) serveKafka(events *json.Decoder) error {
 			r.update(id, func(j *job) { j.unconfirmed = false })
 			r.observe(refusedRecords)
 			r.log.Printf("librdkafka: cannot produce record %d: %s", id, e.Text)
+		case "lost":
+			r.lastHeartbeat.Store(e.Heartbeat)
+			r.log.Println("librdkafka: gave up its session; its last heartbeat was at", time.Unix(e.Heartbeat, 0).UTC().Format(time.TimeOnly))
 		case "fatal":
 			return errors.New(e.Text)
 		default:

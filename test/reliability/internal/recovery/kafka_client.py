@@ -4,6 +4,7 @@ The first line of input has the settings, and each further line is the value of 
 """
 
 import json
+import logging
 import os
 import sys
 import threading
@@ -29,9 +30,23 @@ def poll_producer() -> None:
         producer.poll(1)
 
 
+class ProtocolLog(logging.Handler):
+    """Notes when the last heartbeat was sent, in Unix seconds, and passes on what is not debug output."""
+
+    heartbeat = 0
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if "Sent HeartbeatRequest" in record.getMessage():
+            self.heartbeat = int(record.created)
+        elif record.levelno > logging.DEBUG:
+            emit("log", text=record.getMessage())
+
+
 def consume() -> None:
-    consumer = Consumer({**common, "group.id": settings["group"], "auto.offset.reset": "earliest"})
-    consumer.subscribe([topic], on_assign=lambda *_: emit("assigned"))
+    logger, log = logging.Logger("consumer"), ProtocolLog()
+    logger.addHandler(log)
+    consumer = Consumer({**common, "group.id": settings["group"], "auto.offset.reset": "earliest", "debug": "protocol"}, logger=logger)
+    consumer.subscribe([topic], on_assign=lambda *_: emit("assigned"), on_lost=lambda *_: emit("lost", heartbeat=log.heartbeat))
     while True:
         if (record := consumer.poll(1)) is None:
             continue

@@ -43,6 +43,7 @@ type run struct {
 	processes     sync.WaitGroup     // workers and the Kafka client
 	load          sync.WaitGroup     // producers and monitors
 	stopped       chan struct{}      // closed to stop the load
+	lastHeartbeat atomic.Int64       // of the session that the Kafka consumer last gave up, in Unix seconds
 }
 
 // Run measures one fault on a new system, whose data and logs it keeps in dir.
@@ -160,6 +161,7 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 	result := &Result{}
 	interrupted := func(j job) bool { return j.kind == unorderedJobs && j.unfinished() && j.due.Before(ended) }
 	result.recovered = until(ctx, func() bool { return r.stableSince(ended, stableTime) && r.count(interrupted) == 0 })
+	r.allowAbandonedSession(ended)
 	symptom, at := r.lastSymptom(ended)
 	result.lastSymptom, result.time = symptom, at.Sub(ended)
 	result.kafkaTime = max(r.lastSeen(overdue(kafkaRecords)).Sub(ended), r.lastSeen(refusedRecords).Sub(ended), 0)
@@ -178,7 +180,7 @@ func (r *run) countJobs(ctx context.Context, result *Result) error {
 		result.waiting, err = r.countWaiting(ctx)
 		return err == nil && unconfirmed+result.waiting == 0
 	})
-	if err := errors.Join(err, r.readDeadLetters(ctx), r.readOffsets(ctx), context.Cause(ctx)); err != nil {
+	if err := errors.Join(err, r.readDeadLetters(ctx), r.readOffsets(ctx), r.allowResentRecords(ctx), context.Cause(ctx)); err != nil {
 		return err
 	}
 	result.outcomes = r.outcomes(result.waiting)
