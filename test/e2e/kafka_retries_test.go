@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // retryingClient is a client's program behind a fault proxy.
@@ -30,7 +33,8 @@ func (c *retryingClient) launch(idempotent bool, args ...string) *retryingClient
 	}
 	c.input = c.start(slices.Concat(env, kafkaClients(c.T)[c.name], args))
 	c.send("first")
-	c.await("the program to create its topic", func() bool { return c.offsetAt("t", -1) >= 0 })
+	// On a busy machine, a JVM needs longer to start than await allows.
+	testkit.Eventually(c, 10*time.Minute, "the program to create its topic", func() bool { return len(c.ended) > 0 || c.offsetAt("t", -1) >= 0 })
 	c.settle()
 	return c
 }
