@@ -116,7 +116,12 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
     while pending:
         group = pending[0].delivery.fields["consumerGroup"]
         body = encode_object(consumerGroup=group, acknowledgments=[ack.members() for ack in pending])
-        response = await transport.request("POST", "ack/batch" + query, body, lease_slot=True, retry=retry, on_overdue=on_overdue)
+        try:
+            response = await transport.request("POST", "ack/batch" + query, body, lease_slot=True, retry=retry,
+                                               on_overdue=on_overdue)
+        finally:
+            for ack in pending if retry.unsure else ():
+                ack.delivery.lease.note_unknown_ack()
         if receive and isinstance(response.body, dict):  # a server that is older, or refuses the pop, sends only a list
             receive(response.body)
             response.body = response.body["result"]
@@ -134,6 +139,8 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
                 pending.append(ack)
                 faults.append(response.error(UnavailableError, result))
                 transport.outages.record(faults[-1])
+                if faults[-1].outcome == "unknown":
+                    ack.delivery.lease.note_unknown_ack()
         if faults and not await retry.wait(fault := max(faults, key=lambda error: error.outcome == "unknown")):
             raise fault
     if refusal:

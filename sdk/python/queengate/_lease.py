@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import groupby
 from operator import itemgetter
@@ -22,7 +22,7 @@ class Lease:
     An ack other than "completed" ends the lease. On an unordered queue a consumer therefore defers it and runs the rest
     of the batch. Any request that settles a later message carries the deferred acks, or it would complete their messages.
 
-    A handler's thread may call `finish` and `count_transactions`. All other changes happen on the event loop.
+    A handler's thread may call `finish`, `count_transactions` and `on_close`. All other changes happen on the event loop.
     """
 
     def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None, age: float = 0) -> None:
@@ -34,6 +34,7 @@ class Lease:
         self.held = True
         self.cancelled_offset: int | None = None  # of the job whose cancel has ended it
         self.acked = 0  # leading messages that the server knows to be done
+        self.ack_unknown = False  # an ack may have taken effect without a response that says so
         self.lock = asyncio.Lock()  # held during acks, so that they reach the server in order
         self.ending = False  # the request that holds the lock may end the lease
         self.unsent_transactions = 0
@@ -42,6 +43,12 @@ class Lease:
         self.deferred_sent = False
         self._handled = 0
         self._request_failed = False  # so the server may have completed more than `acked`
+        self._close_callbacks: list[Callable[[], object]] = []
+
+    @property
+    def live(self) -> bool:
+        """Whether it is held and cannot have expired."""
+        return self.held and now() < self.valid_until
 
     @property
     def finished(self) -> int:
@@ -70,6 +77,17 @@ class Lease:
     def end(self, cancelled_offset: int | None = None) -> None:
         self.note_cancel(cancelled_offset)
         self.held = False
+
+    def note_unknown_ack(self) -> None:
+        self.ack_unknown = True
+
+    def on_close(self, callback: Callable[[], object]) -> None:
+        """Adds a function to call when the consumer has lost the lease, or its last ack has succeeded or failed for good."""
+        self._close_callbacks.append(callback)
+
+    def close(self) -> None:
+        while self._close_callbacks:
+            self._close_callbacks.pop()()
 
     def apply(self, ack: "Ack") -> None:
         """Records that the server has accepted an ack."""

@@ -39,7 +39,7 @@ class Run:
 
     def start(self) -> bool:
         """Starts the first message's timeout. Returns False if its handler must not start any more."""
-        if self._stopping() or not self.delivery.lease.held or now() >= self.delivery.lease.valid_until:
+        if self._stopping() or not self.delivery.lease.live:
             return False
         if self.span is NO_SPAN:  # a run starts twice if it gets no thread
             self.span = self._tracer.process(self.delivery.fields)

@@ -1,6 +1,7 @@
 """One lease, from its arrival to its last ack."""
 
 import asyncio
+from contextlib import closing
 
 from ._backlog import BacklogWatch
 from ._clock import Alarm, now, sleep, wait_all
@@ -41,8 +42,9 @@ class Worker:
                 self._lease, self._completing, self.runner.lease_lost, self._blocks.longest = lease, False, False, 0
                 self._start_tasks()
                 end_batch = self._backlog.begin(lease)
-                end_batch(last := await self._handle_all(lease))
-                lease = await self._complete(lease) if lease.held and not last else None
+                with closing(lease):
+                    end_batch(last := await self._handle_all(lease))
+                    lease = await self._complete(lease) if lease.held and not last else None
                 self._cancel_tasks()
         finally:
             self._cancel_tasks()

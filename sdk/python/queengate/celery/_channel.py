@@ -13,16 +13,21 @@ from kombu.transport import virtual
 from .._errors import Later, Reject
 from . import _admin, _broadcast, _delays
 from ._client import Client
-from ._consumers import Consumers, Outcome, Settle
+from ._consumers import Consumers
 from ._envelope import Envelope
+from ._job import Job, Outcome
 from ._options import NO_PRIORITIES, Options, warn_once
 from ._routing import RoutingChannel
+
+Settle = Callable[[Outcome], None]
 
 _EVENTS_OFF = "events are dropped; set broker_transport_options = {'events': True} in workers, producers and monitors"
 
 
 class TaskMessage(virtual.Message):
     """Celery acknowledges a message that it cannot decode. This one becomes a dead letter instead."""
+
+    job: Job | None = None
 
     def decode(self) -> Any:
         try:
@@ -48,7 +53,7 @@ class Channel(RoutingChannel):
         self._mailbox = connection.mailbox
         self._listeners: dict[str, dict[str, _broadcast.Listener]] = connection.listeners  # by queue and exchange
         self._tasks = Consumers(self.shared, self._options.lease, self.post, self._mailbox.post_error)
-        self._receivers: dict[str, Callable[[Envelope, Settle], None]] = connection.receivers  # by queue
+        self._receivers: dict[str, Callable[[Envelope, Job | None], None]] = connection.receivers  # by queue
         self._unsettled: dict[str, Settle] = {}  # by delivery tag
         self._consuming_pid: int | None = None
 
@@ -175,19 +180,24 @@ class Channel(RoutingChannel):
         self._consuming_pid = os.getpid()
         return self.wrap(popped[0].data, settle, no_ack)
 
-    def post(self, queue: str, envelope: Envelope, settle: Settle = lambda _: None) -> None:
+    def post(self, queue: str, envelope: Envelope, job: Job | None = None) -> None:
         """Passes a message from the event loop to the thread that drains the connection."""
         def deliver() -> bool:
-            if receiver := self._receivers.get(queue):
-                receiver(envelope, settle)
-            else:
-                settle(Later(0))
-            return bool(receiver)
+            # Celery records a state for an expired task as it arrives, even if another worker has run it meanwhile.
+            lost = job and not (job.leased or job.message.job_cancelled)
+            if not lost and (receiver := self._receivers.get(queue)):
+                receiver(envelope, job)
+                return True
+            if job:
+                job.settle(Later(0))
+            return False
 
         self._mailbox.post(deliver)
 
-    def _receive(self, callback: Any, no_ack: bool, envelope: Envelope, settle: Settle) -> None:
-        callback(self.wrap(envelope, settle, no_ack))
+    def _receive(self, callback: Any, no_ack: bool, envelope: Envelope, job: Job | None) -> None:
+        message = self.wrap(envelope, job.settle, no_ack) if job else self.wrap(envelope)
+        message.job = None if no_ack else job
+        callback(message)
 
     def wrap(self, envelope: Envelope, settle: Settle = lambda _: None, no_ack: bool = True) -> TaskMessage:
         envelope["properties"]["delivery_tag"] = tag = str(next(self._delivery_tags))

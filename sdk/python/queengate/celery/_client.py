@@ -27,8 +27,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 BROADCAST = "celery.broadcast"
-
-_OUTAGE_SECONDS = 600  # for which the SDK keeps a lease
+OUTAGE_SECONDS = 600  # for which the SDK keeps a lease
 
 
 class Client:
@@ -57,7 +56,7 @@ class Client:
     def for_workers(self) -> "Client":
         """Returns a client that waits out an outage. A result, a retry or the next step of a chain has no caller to repeat it."""
         address, key, retry_for, ca_file = self._settings
-        return shared_client(address, key, max(retry_for, _OUTAGE_SECONDS), ca_file)
+        return shared_client(address, key, max(retry_for, OUTAGE_SECONDS), ca_file)
 
     def queue(self, name: str) -> AsyncQueue[Envelope]:
         return self._sdk.queue(name, decode=decode, encode=encode)

@@ -4,26 +4,20 @@ import asyncio
 import functools
 import sys
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from .._consumer import Consumer
-from .._errors import Later, Reject
+from .._errors import Later
+from .._outcomes import Outcomes
 from .._queue import AsyncQueue
 from .._transaction import AsyncMessage
 from ._client import Client
 from ._delays import delay_again
 from ._envelope import Envelope
+from ._job import Job
 from ._prefetch import Prefetch
 
-Outcome = Later | Reject | None
-Settle = Callable[[Outcome], None]
-
 _STOP_TIMEOUT = 365 * 86_400  # Celery decides how long a shutdown takes
-
-
-class _Held(NamedTuple):
-    queue: str
-    outcome: "asyncio.Future[Outcome]"
 
 
 def _revoked_ids() -> Any:
@@ -32,9 +26,9 @@ def _revoked_ids() -> Any:
 
 
 class Consumers:
-    """Its methods run on the SDK's event loop. The function that `deliver` receives may be called from any thread."""
+    """Its methods run on the SDK's event loop."""
 
-    def __init__(self, client: Client, lease: float, deliver: Callable[[str, Envelope, Settle], None],
+    def __init__(self, client: Client, lease: float, deliver: Callable[[str, Envelope, Job], None],
                  fail: Callable[[Exception], None]) -> None:
         self.prefetch = Prefetch(self._resize)
         self._client = client
@@ -43,7 +37,8 @@ class Consumers:
         self._fail = fail
         self._active: dict[str, Consumer] = {}
         self._running: set[asyncio.Task[None]] = set()  # also those that have stopped polling
-        self._held: dict[str, _Held] = {}  # by message id
+        self._held: dict[str, Job] = {}  # by message id
+        self._outcomes = Outcomes()
 
     async def start(self, name: str) -> None:
         queue = self._client.queue(name)
@@ -65,8 +60,8 @@ class Consumers:
 
     async def close(self) -> None:
         """Gives back the messages of stopped consumers, and waits for the last acks."""
-        for message_id, held in list(self._held.items()):
-            self._settle(message_id, held, Later(0))
+        for job in list(self._held.values()):
+            job.end(Later(0))
         if self._running:
             await asyncio.wait(self._running)
 
@@ -82,37 +77,34 @@ class Consumers:
 
     async def _handle(self, queue: AsyncQueue[Envelope], message: AsyncMessage[Envelope]) -> None:
         self._client.queues.check_delivery(queue, message)
+        if self._outcomes.repeat(message):
+            return
         task_id = message.data["headers"].get("id")
         if task_id not in _revoked_ids() and await delay_again(queue, self._client.horizon, message):
             return
         # If Celery still has the message from a lost lease, that run gets the new one.
-        held = self._held.get(message.id) or await self._pass_to_celery(message)
+        job = self._held.get(message.id) or await self._pass_to_celery(message)
+        job.message = message
         try:
-            outcome = await asyncio.shield(held.outcome)
+            outcome = await asyncio.shield(job.outcome)
         finally:
             if message.job_cancelled and task_id:
                 _revoked_ids().add(task_id)  # so that it does not start
         if outcome:
             raise outcome
 
-    async def _pass_to_celery(self, message: AsyncMessage[Envelope]) -> _Held:
+    async def _pass_to_celery(self, message: AsyncMessage[Envelope]) -> Job:
         if not await self.prefetch.acquire(message.queue):
             raise Later(0)
         if message.queue not in self._active:
             self.prefetch.release(message.queue)
             raise Later(0)
 
-        def settle(outcome: Outcome) -> None:
-            inbox.post(lambda: self._settle(message.id, held, outcome))
+        def on_end() -> None:
+            self._held.pop(message.id, None)
+            self.prefetch.release(message.queue)
 
-        inbox = self._client.loop.inbox
-        self._held[message.id] = held = _Held(message.queue, asyncio.Future())
+        self._held[message.id] = job = Job(self._client, message, self._outcomes, on_end)
         message.data["properties"]["delivery_info"]["redelivered"] = message.delivery_attempt > 1
-        self._deliver(message.queue, message.data, settle)
-        return held
-
-    def _settle(self, message_id: str, held: _Held, outcome: Outcome) -> None:
-        if not held.outcome.done():
-            self._held.pop(message_id, None)
-            held.outcome.set_result(outcome)
-            self.prefetch.release(held.queue)
+        self._deliver(message.queue, message.data, job)
+        return job

@@ -35,6 +35,10 @@ def put(key: str, value: Value, ttl: float | None, **condition: object) -> list[
             *(dict(op="put", key=name, value=part, **expiry(ttl)) for name, part in zip(part_keys(key, head), parts))]
 
 
+def encode_operations(operations: Sequence[Operation]) -> bytes:
+    return json.dumps({"operations": [{"ns": NAMESPACE, **operation} for operation in operations]}).encode()
+
+
 def part_keys(key: str, head: object) -> list[str]:
     return [f"part/{key}/{number}" for number in range(head["more"] if isinstance(head, dict) else 0)]
 
@@ -47,8 +51,7 @@ class Store:
 
     def apply(self, *operations: Operation) -> list[Any]:
         """Returns a result for each operation, or none if a required condition has failed."""
-        body = json.dumps({"operations": [{"ns": NAMESPACE, **operation} for operation in operations]}).encode()
-        response = self._client.run(self._client.transport.request, "POST", "kv", body)
+        response = self._client.run(self._client.transport.request, "POST", "kv", encode_operations(operations))
         return [] if response.body.get("reason") == "kv_precondition" else list(response.body["results"])
 
     def read(self, key: str) -> tuple[Any, int]:

@@ -18,6 +18,7 @@ from . import _admin, _delays
 from ._channel import Channel
 from ._envelope import Envelope
 from ._options import log
+from ._start import GuardStarts
 from ._transport import Transport
 
 _MAX_SCHEDULED = 100  # the reply must fit into one message
@@ -52,7 +53,7 @@ class PromptAcks(bootsteps.Step):
 
 
 def extend_worker(app: Any) -> None:
-    app.steps["consumer"].update([ShareRevoked, PromptAcks])
+    app.steps["consumer"].update([ShareRevoked, PromptAcks, GuardStarts])
 
 
 def _queues(state: Any) -> list[AsyncQueue[Envelope]]:
