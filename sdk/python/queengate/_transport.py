@@ -129,6 +129,7 @@ class Transport:
         self.message_burst: int | None = None  # of the plan, once a response has named it
         self.push_alone_until = 0.0
         self.outages = Outages()
+        self.on_retry: Notify | None = None  # replaces the log line of a call that is retried
         self.has_key_function = callable(key)
         self.tracer = Tracer(base, self.log, tracing)
         self.threads = HandlerThreads()
@@ -163,7 +164,7 @@ class Transport:
         return self._connections[loop]
 
     def retry(self, retried: Retried = TRANSIENT, notify: Notify | None = None, lease: LeaseTerm | None = None) -> Retry:
-        return Retry(self._retry_for, notify or self._log_retry, retried, lease)
+        return Retry(self._retry_for, notify or self.on_retry or self._log_retry, retried, lease)
 
     def _log_retry(self, error: QueengateError) -> None:
         self.log.info("request failed; will retry: %s", error)
