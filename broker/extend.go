@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -13,15 +14,18 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// extend renews a lease. It responds 200 even if the lease has ended.
+// extend renews a lease, and those that the body names. It responds 200 even if they have ended.
 func (b *Broker) extend(x *httpapi.Exchange) error {
 	id := x.Params[0]
-	n, ok, err := x.Parser.ScanExtend(x.Body)
+	n, also, err := x.Parser.ScanSharedExtend(x.Body) // 0 seconds: the larger of a minute and the queue's lease time
 	if err != nil {
 		return err
 	}
-	if !ok {
-		n = 0 // the larger of a minute and the queue's lease time
+	var alsoRenewed []string
+	var others sync.WaitGroup
+	defer others.Wait()
+	if len(also) > 0 && b.batchers.extensions != nil {
+		others.Go(func() { alsoRenewed = b.extendOthers(x, also, n) }) // they must not wait while the first lease is searched for
 	}
 	key, parts := b.leases.Get(id, x.Caller.Tenant)
 	if len(parts) > 0 && parts[0].Unordered {
@@ -63,8 +67,34 @@ func (b *Broker) extend(x *httpapi.Exchange) error {
 	} else if parts == nil { // not known to be of an ordered queue
 		result.CancelledOffset = b.jobActions.CancelledOffsets(x, id)[0]
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendExtendResult(dst, result) })
+	others.Wait()
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return addAlsoRenewed(wire.AppendExtendResult(dst, result), alsoRenewed) })
 	return nil
+}
+
+// extendOthers returns the ids that it has extended, and never nil.
+func (b *Broker) extendOthers(x *httpapi.Exchange, ids []string, seconds int) []string {
+	renewed := make([]string, 0, len(ids))
+	for id, expires := range b.batchers.extensions.ExtendUnordered(x.Caller.Tenant, ids, x.Begin, int32(seconds)) {
+		renewed = append(renewed, id.String())
+		b.leases.Extend(id.String(), b.clock.local(expires))
+	}
+	return renewed
+}
+
+// addAlsoRenewed adds a member to the JSON object that ends dst. A slice in wire.ExtendResult would break programs that compare it.
+func addAlsoRenewed(dst []byte, ids []string) []byte {
+	if ids == nil {
+		return dst
+	}
+	dst = append(dst[:len(dst)-1], `,"alsoRenewed":[`...)
+	for i, id := range ids {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = wire.AppendString(dst, id)
+	}
+	return append(dst, "]}"...)
 }
 
 // expiredWhileExtending reports whether a claim found its message exhausted only because an extension was waiting in this broker.

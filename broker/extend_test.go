@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -115,6 +116,48 @@ func TestExtensionsShareCommits(t *testing.T) {
 	}
 	if n := db.extends.Load(); n != 30 {
 		t.Errorf("the store's wrapper saw %d calls of Extend, want 30", n)
+	}
+}
+
+func TestOneRequestExtendsSeveralLeases(t *testing.T) {
+	t.Parallel()
+	m := newMint(t)
+	w, db := serveStalled(t, m.tenancy)
+	own, other := m.headers(tenantA, wire.AccessAdmin), m.headers(tenantB, wire.AccessAdmin)
+	take := func(queue string, headers []string) message {
+		w.do("POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{"unordered":%t}}`, queue, queue == "jobs"), headers...).want(t, 200)
+		w.push(fmt.Sprintf(`{"items":[{"queue":%q,"payload":1}]}`, queue), headers...)
+		return only(t, w.pop(queue+"?wait=true", headers...))
+	}
+	extend := func(id, also string) answer {
+		return w.do("POST", "/api/v1/lease/"+id+"/extend", `{"seconds":3600,"also":`+also+`}`, own...)
+	}
+	first, a, b, ended := take("jobs", own).LeaseID, take("jobs", own).LeaseID, take("jobs", own).LeaseID, take("jobs", own)
+	w.do("POST", "/api/v1/ack", ackJSON(ended, `"status":"completed"`), own...).want(t, 200)
+	also := fmt.Sprintf(`[%q,%q,%[1]q,%[3]q,%q,%q,"no id"]`, a, b, ended.LeaseID, take("jobs", other).LeaseID, take("ordered", own).LeaseID)
+	for searches, id := range []string{first, ended.LeaseID} {
+		got := decode[struct {
+			Success     bool
+			AlsoRenewed []string
+		}](t, extend(id, also).want(t, 200))
+		if slices.Sort(got.AlsoRenewed); got.Success != (id == first) || !slices.Equal(got.AlsoRenewed, []string{min(a, b), max(a, b)}) {
+			t.Errorf("got %+v, want %s and %s", got, a, b)
+		}
+		if n := db.stalledSearches.Load(); n != int64(searches) {
+			t.Errorf("%d searches, want %d", n, searches)
+		}
+	}
+	var extended []string
+	err := w.pool.QueryRow(t.Context(), `SELECT array_agg(lease::text ORDER BY lease) FROM queen.log_spans WHERE due > now() + interval '30 min'`).Scan(&extended)
+	if want := slices.Sorted(slices.Values([]string{first, a, b})); err != nil || !slices.Equal(extended, want) {
+		t.Errorf("extended %v, want %v; %v", extended, want, err)
+	}
+	ids := func(n int) string { return "[" + strings.Repeat(`"x",`, n-1) + `"x"]` }
+	if got := extend(first, ids(127)).want(t, 200); !strings.HasSuffix(got.body, `"alsoRenewed":[]}`) {
+		t.Errorf("unknown leases: %s", got.body)
+	}
+	for also, status := range map[string]int{"null": 200, "[]": 200, "[1]": 400, `"x"`: 400, ids(128): 400} {
+		extend(first, also).want(t, status)
 	}
 }
 

@@ -27,7 +27,7 @@ var (
 	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup", "delayMs", "holdPartition")
 	ackBatchKeys = keysOf("acknowledgments", "consumerGroup", "delayMs")
 	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "delayMs", "holdPartition")
-	extendKeys   = keysOf("seconds")
+	extendKeys   = keysOf("seconds", "also")
 )
 
 // ScanPush reads {"items":[…]} and calls each once per item in order; an error of each ends the scan and is returned
@@ -419,13 +419,25 @@ func foldStatus(s string) AckStatus {
 // seconds, which all mean the default: published SDKs send no body at all. Less than one second is one; more than a
 // lease can be is InvalidRequest, for the client counts on what it asked for.
 func (p *Parser) ScanExtend(body []byte) (seconds int, ok bool, err error) {
+	seconds, _, err = p.ScanSharedExtend(body)
+	return seconds, seconds > 0, err
+}
+
+// ScanSharedExtend is [Parser.ScanExtend] that also returns the lease ids in "also", without checking that they are UUIDs.
+// seconds is 0 for the default. A list that is too long, or has other values than strings, is InvalidRequest.
+func (p *Parser) ScanSharedExtend(body []byte) (seconds int, also []string, err error) {
 	if len(strings.TrimSpace(string(body))) == 0 {
-		return 0, false, nil
+		return 0, nil, nil
 	}
 	s := p.scanner(body)
 	var keys seen
-	asked, tooLong := false, false
+	var badList error
+	ok, asked, tooLong := false, false, false
 	err = s.object(extendKeys, 1, func(key []byte) error {
+		if string(key) == "also" {
+			also, badList = s.otherLeases(&keys)
+			return badList
+		}
 		if string(key) != "seconds" {
 			return errUnknownKey
 		}
@@ -453,15 +465,33 @@ func (p *Parser) ScanExtend(body []byte) (seconds int, ok bool, err error) {
 		return nil
 	})
 	switch {
-	case errors.Is(err, errAmbiguousKey):
-		return 0, false, err
-	case err != nil || s.end() != nil || !ok:
+	case badList != nil || errors.Is(err, errAmbiguousKey):
+		return 0, nil, err
+	case err != nil || s.end() != nil || asked && !ok:
 		if asked || err != nil && strings.TrimSpace(string(body)) != "null" {
 			p.Warn("the body is ignored, so the default extension applies; send an object with seconds as a whole number")
 		}
-		return 0, false, nil
+		return 0, nil, nil
 	case tooLong:
-		return 0, false, bad("seconds must be at most %d", maxOption)
+		return 0, nil, bad("seconds must be at most %d", maxOption)
 	}
-	return seconds, true, nil
+	return seconds, also, nil
+}
+
+// maxOtherLeases lets one extension renew as many leases as one pop can grant.
+const maxOtherLeases = 127
+
+func (s *scanner) otherLeases(keys *seen) (ids []string, err error) {
+	if given, err := s.known(keys, 1, "also", kindArray, "an array"); !given {
+		return nil, err
+	}
+	err = s.array(func(i int) error {
+		if i == maxOtherLeases {
+			return tooMany("also", maxOtherLeases)
+		}
+		id, _, err := s.optionalText("each entry of also")
+		ids = append(ids, id)
+		return err
+	})
+	return ids, err
 }

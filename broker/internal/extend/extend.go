@@ -70,18 +70,7 @@ func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64) (re
 	if err != nil {
 		return 0, time.Time{}, err
 	}
-	done := make(chan struct{})
-	defer close(done)
-	pending := make(map[*lease.Held]*pendingRenewal, len(held))
-	todo := make([]lease.Renewal, 0, len(held))
-	for _, h := range held {
-		todo, pending[h] = append(todo, lease.Renewal{Held: h, Seconds: seconds}), &pendingRenewal{done: done}
-		e.pending.Store(lastMessage{h.Cursor, h.Last}, pending[h])
-	}
-	defer e.forget(pending)
-
-	for _, c := range e.renewals.Do(tracing.Span{}, l.Tenant, todo...) {
-		pending[c.In.Held].result = c.Out
+	for _, c := range e.renew(l.Tenant, held, seconds) {
 		switch {
 		case c.Err != nil:
 			err = c.Err
@@ -97,6 +86,47 @@ func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64) (re
 		err = &partial
 	}
 	return renewed, earliest, err
+}
+
+// ExtendUnordered extends leases of unordered queues, and returns the new expiries. It leaves out every lease that it did not
+// extend, for whatever reason. It reads only by index, so an unknown id costs no search.
+func (e *Extender) ExtendUnordered(tenant uuid.UUID, ids []string, arrived time.Time, seconds int32) map[uuid.UUID]time.Time {
+	var lookups []lease.Lookup
+	seen := map[uuid.UUID]bool{}
+	for _, text := range ids {
+		if id, err := uuid.Parse(text); err == nil && !seen[id] {
+			lookups, seen[id] = append(lookups, lease.Lookup{Tenant: tenant, ID: id, Arrived: arrived}), true
+		}
+	}
+	held, err := e.Find(tenant, lookups...)
+	if err != nil {
+		return nil
+	}
+	expiries := make(map[uuid.UUID]time.Time, len(held))
+	for _, c := range e.renew(tenant, held, seconds) {
+		if c.Err == nil && !c.Out.Expires.IsZero() {
+			expiries[c.In.ID] = c.Out.Expires
+		}
+	}
+	return expiries
+}
+
+func (e *Extender) renew(tenant uuid.UUID, held []*lease.Held, seconds int32) []batch.Call[lease.Renewal, lease.Result] {
+	done := make(chan struct{})
+	defer close(done)
+	pending := make(map[*lease.Held]*pendingRenewal, len(held))
+	todo := make([]lease.Renewal, 0, len(held))
+	for _, h := range held {
+		todo, pending[h] = append(todo, lease.Renewal{Held: h, Seconds: seconds}), &pendingRenewal{done: done}
+		e.pending.Store(lastMessage{h.Cursor, h.Last}, pending[h])
+	}
+	defer e.forget(pending)
+
+	calls := e.renewals.Do(tracing.Span{}, tenant, todo...)
+	for _, c := range calls {
+		pending[c.In.Held].result = c.Out
+	}
+	return calls
 }
 
 func (e *Extender) forget(pending map[*lease.Held]*pendingRenewal) {
