@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -37,8 +38,12 @@ func (s *session) awaitRenewals(n int) {
 	s.await("renewals", func() bool {
 		renewed := map[string]bool{}
 		for _, x := range s.requests("/lease")[before:] {
-			if x.status == 200 {
+			var result struct{ AlsoRenewed []string }
+			if x.status == 200 && json.Unmarshal([]byte(x.response), &result) == nil {
 				renewed[x.uri] = true
+				for _, id := range result.AlsoRenewed {
+					renewed["/api/v1/lease/"+id+"/extend"] = true
+				}
 			}
 		}
 		return len(renewed) >= n

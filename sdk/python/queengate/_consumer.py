@@ -6,6 +6,7 @@ from ._backlog import BacklogWatch
 from ._clock import now, wait_all
 from ._lease import Lease
 from ._polls import Polls
+from ._renewal import Renewals
 from ._shared_acks import SharedAcks
 from ._subscription import Subscription
 from ._worker import Worker
@@ -21,6 +22,7 @@ class Consumer:
         self.stop = sub.stop
         self._sub = sub
         self._polls = Polls(sub, self._start_worker)
+        self._renewals = Renewals(sub)
         self._backlog = BacklogWatch(sub.transport, sub.queue, sub.group, sub.concurrency, sub.batch)
         self._workers: dict[asyncio.Task[None], Worker] = {}
         self._ended = asyncio.Event()
@@ -86,7 +88,7 @@ class Consumer:
                 task.cancel()
 
     def _start_worker(self, lease: Lease) -> None:
-        worker = Worker(self._sub, self._acks, self._backlog)
+        worker = Worker(self._sub, self._acks, self._renewals, self._backlog)
         task = self._sub.spawn(worker.run(lease))
         self._workers[task] = worker
         task.add_done_callback(self._end_worker)

@@ -1,7 +1,7 @@
 """The fields of a delivered message, and the requests for pops, acks and renewals."""
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar
@@ -148,9 +148,14 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
 
 
 async def extend(transport: Transport, lease: Lease, seconds: float, retry: Retry | None = None,
-                 on_overdue: Callable[[], None] | None = None) -> None:
-    target, body = path("lease", lease.messages[0]["leaseId"], "extend"), encode_object(seconds=max(math.ceil(seconds), 1))
+                 on_overdue: Callable[[], None] | None = None, also: Sequence[str] = (),
+                 receive: Callable[[list[str] | None], None] | None = None) -> None:
+    """`also` has the ids of further leases. `receive` gets those that were renewed, or None if the server ignores them."""
+    target = path("lease", lease.messages[0]["leaseId"], "extend")
+    body = encode_object(seconds=max(math.ceil(seconds), 1), also=also or None)
     response = await transport.request("POST", target, body, lease_slot=True, retry=retry, on_overdue=on_overdue)
+    if also and receive:
+        receive(response.body.get("alsoRenewed"))
     if not response.body["success"]:
         lease.note_cancel(response.body.get("cancelledOffset"))
         raise response.error(LeaseLostError, {"error": "the lease has expired or ended"}, "invalid_lease")

@@ -10,7 +10,7 @@ from ._errors import QueengateError
 from ._event_loop import BlockWatch, before_handlers
 from ._handler import HandlerRunner
 from ._lease import Ack, Delivery, Lease
-from ._renewal import keep_lease
+from ._renewal import Renewals
 from ._retry import Retry
 from ._shared_acks import Overdue, SharedAcks
 from ._subscription import Subscription
@@ -26,10 +26,11 @@ def _describe(error: QueengateError) -> str:
 class Worker:
     """Handles one lease after another, for as long as its completions bring the next."""
 
-    def __init__(self, sub: Subscription, acks: SharedAcks, backlog: BacklogWatch) -> None:
+    def __init__(self, sub: Subscription, acks: SharedAcks, renewals: Renewals, backlog: BacklogWatch) -> None:
         self.runner = HandlerRunner(sub)
         self._sub = sub
         self._acks = acks
+        self._renewals = renewals
         self._backlog = backlog
         self._reported: Lease | None = None
         self._alarm = Alarm(self._start_tasks)
@@ -172,7 +173,7 @@ class Worker:
             self.runner.lose_lease()
 
     async def _keep(self, lease: Lease) -> None:
-        await keep_lease(self._sub, lease)
+        await self._renewals.keep(lease)
         if lease.held and not self._completing:  # otherwise the ack decides
             lease.end()
             self._report(lease, f"lease lost on partition {lease.messages[0]['partition']!r}")
