@@ -17,6 +17,7 @@ from .._fork import inherited, reset_after_fork
 from .._horizon import Horizon
 from .._loop_thread import LoopThread
 from .._queue import AsyncQueengate, AsyncQueue
+from .._rate_warnings import warn_of_rate_limits
 from .._retry import NOTHING
 from .._task_queues import TaskQueues
 from .._transport import path
@@ -38,6 +39,7 @@ class Client:
         self._sdk = AsyncQueengate(address, key, retry_for=retry_for, codec=RAW_JSON, logger=log, ssl_context=context,
                                    tracing=False)
         self.transport = self._sdk._transport
+        warn_of_rate_limits(self.transport)
         self.queues = TaskQueues()
         self.horizon = Horizon()
         self.events = self.queue(BROADCAST).batcher()

@@ -10,6 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from .._blocking import Message, Queengate, Queue
 from .._horizon import Horizon
+from .._rate_warnings import warn_of_rate_limits
 from .._task_queues import TaskQueues
 from ._results import Results
 
@@ -64,4 +65,6 @@ def _connect(url: object, key: Any) -> tuple[Queengate, TaskQueues, Horizon]:
 
 @functools.cache  # Django creates a backend for each thread and async context
 def _shared_client(url: str, key: Any) -> tuple[Queengate, TaskQueues, Horizon]:
-    return Queengate(url, key), TaskQueues(_MAX_DELIVERIES), Horizon()
+    client = Queengate(url, key)
+    warn_of_rate_limits(client._async._transport)
+    return client, TaskQueues(_MAX_DELIVERIES), Horizon()
