@@ -63,7 +63,7 @@ class Backend(KeyValueStoreBackend):
         self._store.write(bytes_to_str(key), value, self.expires or None)
 
     def delete(self, key: Value) -> None:
-        self._store.delete([bytes_to_str(key)])
+        self._store.forget(bytes_to_str(key))
 
     def _store_result(self, task_id: str, result: Any, state: str, traceback: str | None = None, request: Any = None,
                       **_: Any) -> Any:
@@ -89,7 +89,8 @@ class Backend(KeyValueStoreBackend):
             ttl = self.prepare_expires(own)
         self._worker_store.write(
             bytes_to_str(self.get_key_for_task(task_id)), self.encode({**meta, "task_id": bytes_to_str(task_id)}),
-            ttl or None, keep=lambda current: bool(self.decode(current)["status"] == states.SUCCESS))
+            ttl or None, keep=lambda current: bool(self.decode(current)["status"] == states.SUCCESS),
+            interim=meta["status"] not in states.READY_STATES)
 
     # Waiting
 

@@ -25,7 +25,7 @@ class Chord:
         self._store.write(self._key("header"), header, self._ttl)
 
     def header(self) -> Value | None:
-        return self._store.join(self._key("header"), self._store.read(self._key("header"))[0])
+        return self._store.join(self._key("header"), self._store.read(self._key("header")).head)
 
     def record(self, task_id: str, result: Value) -> bool:
         """Stores a member's result, and returns whether this member must call the body.
@@ -40,7 +40,7 @@ class Chord:
             return False
         finisher = self._key("finisher")
         claimed = self._store.apply(*put(finisher, task_id, self._ttl, expect=0, required=True))
-        return bool(claimed or self._store.read(finisher)[0] == task_id)
+        return bool(claimed or self._store.read(finisher).head == task_id)
 
     def results(self) -> list[Value | None]:
         return [self._store.join(key, head) for key, head in self._store.scan(self._key("member/"))]

@@ -2,8 +2,11 @@
 
 import base64
 import json
+import time
+from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from datetime import datetime
+from typing import Any, NamedTuple
 
 from kombu.exceptions import EncodeError
 
@@ -18,6 +21,13 @@ NAMESPACE = "celery-results"
 _MAX_BYTES = 1 << 20
 _PART_SIZE = 60_000  # a value of the store has up to 64 KiB
 _MAX_OPERATIONS = 100  # in one request; within the burst of every built-in plan
+_MAX_VERSIONS = 10_000  # that a store remembers
+
+
+class Entry(NamedTuple):
+    head: Any = None
+    version: int = 0
+    written_at: float = 0  # by the server's clock
 
 
 def put(key: str, value: Value, ttl: float | None, **condition: object) -> list[Operation]:
@@ -43,21 +53,27 @@ def part_keys(key: str, head: object) -> list[str]:
     return [f"part/{key}/{number}" for number in range(head["more"] if isinstance(head, dict) else 0)]
 
 
+def _deletes(keys: Sequence[str]) -> list[Operation]:
+    return [dict(op="delete", key=key) for key in keys]
+
+
 class Store:
     """Its requests are repeated after a lost response, so each must be safe to repeat."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
+        self._versions: OrderedDict[str, Entry] = OrderedDict()  # of interim values; a head has only `more`
 
     def apply(self, *operations: Operation) -> list[Any]:
         """Returns a result for each operation, or none if a required condition has failed."""
         response = self._client.run(self._client.transport.request, "POST", "kv", encode_operations(operations))
         return [] if response.body.get("reason") == "kv_precondition" else list(response.body["results"])
 
-    def read(self, key: str) -> tuple[Any, int]:
-        """Returns a key's head and version, or None and 0."""
+    def read(self, key: str) -> Entry:
         [row] = self.apply(dict(op="get", key=key))
-        return (json.loads(row["value"]), row["version"]) if row["found"] else (None, 0)
+        if not row["found"]:
+            return Entry()
+        return Entry(json.loads(row["value"]), row["version"], datetime.fromisoformat(row["updatedAt"]).timestamp())
 
     def heads(self, keys: Sequence[str]) -> dict[str, Any]:
         found: dict[str, Any] = {}
@@ -90,21 +106,33 @@ class Store:
             return None
         return base64.b64decode(head["base64"] + "".join(found[name] for name in names))
 
-    def write(self, key: str, value: Value, ttl: float | None, keep: Callable[[Value], bool] = lambda _: False) -> None:
-        """Writes a value, unless `keep` accepts the current one. A new key takes one request."""
-        head, version = None, 0
+    def write(self, key: str, value: Value, ttl: float | None, keep: Callable[[Value], bool] = lambda _: False,
+              interim: bool = False) -> None:
+        """Writes a value, unless `keep` accepts the current one. That takes one request for a new key or after an interim value.
+
+        An `interim` value also yields to one that was written during the call: a delayed RETRY must not hide the retry's FAILURE.
+        """
+        began, entry = time.time(), self._versions.pop(key, Entry())
         while True:
-            writes = put(key, value, ttl, expect=version, required=True)
-            unused = part_keys(key, head)[len(writes) - 1:]
-            if self.apply(*writes, *(dict(op="delete", key=name) for name in unused)):
+            writes = put(key, value, ttl, expect=entry.version, required=True)
+            if results := self.apply(*writes, *_deletes(part_keys(key, entry.head)[len(writes) - 1:])):
+                break
+            entry = self.read(key)
+            if interim and began < entry.written_at < time.time() or (current := self.join(key, entry.head)) and keep(current):
                 return
-            head, version = self.read(key)
-            if (current := self.join(key, head)) and keep(current):
-                return
+        if interim:
+            self._versions[key] = Entry({"more": len(writes) - 1}, results[0]["version"])
+            if len(self._versions) > _MAX_VERSIONS:
+                self._versions.popitem(last=False)
+
+    def forget(self, key: str) -> None:
+        """Deletes the current value. A repeated or late request leaves a newer one alone."""
+        if (entry := self.read(key)).version:
+            self.apply(dict(op="delete", key=key, expect=entry.version, required=True), *_deletes(part_keys(key, entry.head)))
 
     def delete(self, keys: Sequence[str]) -> None:
         for start in range(0, len(keys), _MAX_OPERATIONS):
-            rows = self.apply(*(dict(op="delete", key=key) for key in keys[start:start + _MAX_OPERATIONS]))
+            rows = self.apply(*_deletes(keys[start:start + _MAX_OPERATIONS]))
             self.delete([name for row in rows if row["applied"] for name in part_keys(row["key"], json.loads(row["value"]))])
 
 
