@@ -42,8 +42,8 @@ class Backend(BaseTaskBackend):
                         queue=task.queue_name, enqueued_at=timezone.now().isoformat(),
                         run_after=task.run_after and task.run_after.isoformat())
         queue, results = self._cluster.queue(task.queue_name), self._cluster.results
-        # Unlike a transaction, both requests can be retried safely. The record is first, or it could overwrite a worker's.
-        results.save(record)
+        # Unlike a transaction, both requests can be retried safely. A late copy must not overwrite a worker's record.
+        results.save(record, expect=0)
         try:
             push(queue, self._cluster.horizon, record)
         except QueengateError as error:
@@ -57,7 +57,7 @@ class Backend(BaseTaskBackend):
     def get_result(self, result_id: str) -> TaskResult:
         if not self.supports_get_result:
             raise NotImplementedError("this backend keeps no results, because its RESULT_TTL is 0")
-        if not (record := self._cluster.results.load(str(result_id))):
+        if not (record := self._cluster.results.load(str(result_id))[0]):
             raise TaskResultDoesNotExist(result_id)
         return record.result(record.load_task(self.alias))
 

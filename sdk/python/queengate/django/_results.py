@@ -1,12 +1,15 @@
 """Stores the records of tasks in the key-value store."""
 
+import json
 import re
 import time
 from contextlib import suppress
 from datetime import datetime
 
 from .._blocking import Queengate
+from .._codec import JSON, encode_payload
 from .._errors import QueengateError
+from .._kv import expiry
 from ._record import Record
 
 NAMESPACE = "django-tasks"
@@ -24,15 +27,22 @@ class Results:
         self._kv = client.kv(NAMESPACE)
         self._ttl = ttl
 
-    def load(self, task_id: str) -> Record | None:
-        entry = self._kv.get(task_id) if self._ttl and _ID.fullmatch(task_id) else None
-        return Record.from_json(entry.value) if entry else None
+    def load(self, task_id: str) -> tuple[Record | None, int | None]:
+        """Returns a record and the version that its next write should expect."""
+        if not (self._ttl and _ID.fullmatch(task_id)):
+            return None, None
+        entry = self._kv.get(task_id)
+        return (Record.from_json(entry.value), entry.version) if entry else (None, 0)
 
     def save(self, record: Record, *, expect: int | None = None) -> int | None:
-        """Returns the entry's version. With `expect`, it leaves an entry alone that has another version."""
+        """Returns the entry's new version, or None if it has another one than `expect` and was left alone."""
         if not self._ttl:
-            return None
-        return self._kv.put(record.id, record.entry(), ttl=min(self._ttl_of(record), _MAX_TTL), expect=expect).version
+            return 0
+        value = encode_payload(JSON, record.entry())
+        # Unlike KV.put, this repeats a conditional write. A record has timestamps, so an equal one is from the first attempt.
+        result = self._kv._run(self._kv._async._write, True, op="put", key=record.id, value=value, expect=expect,
+                               **expiry(min(self._ttl_of(record), _MAX_TTL)))
+        return result.version if result.applied or result.value == json.loads(value) else None
 
     def discard(self, task_id: str) -> None:
         if self._ttl:

@@ -11,15 +11,18 @@ from django.tasks.signals import task_finished, task_started
 
 from .._blocking import Message
 from .._errors import Later, QueengateError, RateLimitError, Reject, UnavailableError
+from .._outcomes import Outcomes
 from ._backend import Backend
 from ._messages import push, read
 from ._record import Record, describe, storable_return_value
 
 _log = logging.getLogger("queengate")
+_outcomes = Outcomes()
 
 _TEMPORARY = (UnavailableError, RateLimitError)
 _RETRY_SECONDS = 5
 _HOP_RETRY_SECONDS = 300
+_LEASE_CHECK_SECONDS = 0.1
 
 # After four expired leases the server delivers a job apart from other suspects, so a fifth crash is the task's own.
 _MAX_UNFINISHED_ATTEMPTS = 5
@@ -35,8 +38,14 @@ def handle(backend: Backend, worker_id: str, message: Message[Any]) -> None:
     record, hops = read(message)
     if hops:
         return _delay_again(backend, record, hops)
+    if _outcomes.repeat(message):
+        return
     try:
         _Attempt(backend, message, record).run(worker_id)
+        _outcomes.remember(message)
+    except Reject as rejection:
+        _outcomes.remember(message, rejection)
+        raise
     finally:
         # Connections belong to this thread, which ends without notice when it is idle.
         connections.close_all()
@@ -62,6 +71,7 @@ class _Attempt:
     def run(self, worker_id: str) -> None:
         if not self._start(worker_id):
             return
+        self._await_lease()
         task = None
         try:
             task = self._record.load_task(self._backend.alias)
@@ -76,20 +86,32 @@ class _Attempt:
         self._finish(task)
 
     def _start(self, worker_id: str) -> bool:
-        """Records the attempt. Returns False if the task has already succeeded, and only its ack was lost."""
+        """Records the attempt. If the task has ended and only its ack was lost, it returns False or raises Reject."""
         try:
-            stored = self._results.load(self._record.id) or self._record
-            if stored.status == "SUCCESSFUL" and stored.message_id == self._message.id and self._message.delivery_attempt > 1:
+            stored, version = self._results.load(self._record.id)
+            stored = stored or self._record
+            if stored.finished_at and stored.message_id == self._message.id and self._message.delivery_attempt > 1:
+                if stored.status == "FAILED":
+                    raise Reject(stored.errors[-1]["traceback"].strip().rpartition("\n")[2] if stored.errors else "failed")
                 return False
+            self._await_lease()
             self._record = replace(stored, task=self._record.task, args=self._record.args, kwargs=self._record.kwargs)
             self._record.start(worker_id, self._message.id)
-            self._version = self._results.save(self._record)
+            self._version = self._results.save(self._record, expect=version)
+            if self._version is None:  # another worker has written the record meanwhile
+                raise Later(0)
         except _TEMPORARY as error:
             _log.warning("task %s: cannot record its start; will retry: %s", self._record.id, error)
             raise Later(_RETRY_SECONDS) from error
         except QueengateError as error:  # waiting would not free a full store
             _log.error("task %s: cannot record its start; running it anyway: %s", self._record.id, error)
         return True
+
+    def _await_lease(self) -> None:
+        """Raises if the lease was lost during a slow request. After an outage, it waits for the renewal that decides."""
+        while not self._message._delivery.lease.live:
+            if self._message.cancelled.wait(_LEASE_CHECK_SECONDS):
+                raise Later(0)
 
     def _call(self, task: Task) -> object:
         if self._record.unfinished_attempts > _MAX_UNFINISHED_ATTEMPTS:
