@@ -8,6 +8,7 @@ from .._errors import Later, PermissionDeniedError, QueengateError
 from .._horizon import Horizon
 from .._queue import AsyncQueue
 from .._transaction import AsyncMessage
+from .._transport import path
 from ._envelope import Envelope
 from ._options import warn_once
 
@@ -76,11 +77,17 @@ async def delay_again(queue: AsyncQueue[Envelope], horizon: Horizon, message: As
 
 
 async def withdraw(queue: AsyncQueue[Envelope], task_ids: Collection[str]) -> AsyncIterator[Envelope]:
-    """Cancels the long delays of tasks, and yields their messages. If several workers call it, only one gets each."""
+    """Cancels the long delays of tasks, and yields their messages. Of several workers, usually only one gets each."""
     for prefix in task_ids if len(task_ids) <= _MAX_LOOKUPS else [""]:
         async for listed in queue.timers(prefix):
             if listed.key.rpartition("/")[0] not in task_ids:
                 continue
             timer = await queue.timer(listed.key)
-            if timer and await queue.cancel_timer(timer.key) and timer.data:
+            if timer and await _cancel(queue, timer.key) and timer.data:
                 yield timer.data
+
+
+async def _cancel(queue: AsyncQueue[Envelope], key: str) -> bool:
+    """Also returns True after a lost response. A task may be discarded twice, but its chord would hang if it never were."""
+    response = await queue._transport.request("DELETE", path("timers", queue.name, key))
+    return response.body["status"] == "cancelled" or response.unsure
