@@ -60,6 +60,43 @@ func TestCeleryScenarios(t *testing.T) {
 	run("Settings.rate_limits", fields{"max_req_per_sec": 10, "req_burst": 10, "max_msgs_per_sec": 3, "msgs_burst": 3}, wantRateLimited)
 	run("Results.polling", fields{}, wantFewReads)
 	run("Leases.failed_reply", fields{}, refuseReplies)
+	run("Settings.waiting_sender", fields{"max_msgs_per_sec": 1, "msgs_burst": 1}, nil)
+	run("Results.progress", fields{}, func(a *celeryApp, _ string) { a.allowFaults() })
+}
+
+func TestCeleryFaults(t *testing.T) {
+	t.Parallel()
+	server := newServer(t)
+	run := func(name, pool string, limits fields, renewals fault) {
+		t.Run(name+"_"+pool, func(t *testing.T) {
+			t.Parallel()
+			app := newCeleryApp(t, server, server.newKey(t, limits))
+			app.env = append(app.env, "POOL="+pool)
+			if p := app.allowFaults(); renewals != nil {
+				p.inject("/lease", always, renewals)
+			}
+			app.unittest(name)
+		})
+	}
+	for _, name := range []string{"sends", "acks", "renewals", "start_markers", "long_delays", "new_queues", "states", "chords", "changing_chords"} {
+		run("writes.Writes."+name, "prefork", fields{}, nil)
+	}
+	all := []string{"prefork", "threads", "gevent", "solo"}
+	for name, pools := range map[string][]string{
+		"blocking_tasks": all, "prefetched_tasks": all, "ack_without_response": all, "shutdown_during_the_ack": all,
+		"healthy_tasks_need_no_marker": {"prefork", "gevent"}, "cancel_during_the_ack": {"prefork", "threads"},
+		"crashing_task": {"solo"}, "rate_limited_ack": {"gevent"}, "ack_that_never_arrives": {"prefork"},
+		"replaced_children": {"prefork"}, "worker_error_during_the_ack": {"prefork"}, "shared_renewals": {"prefork"},
+	} {
+		for _, pool := range pools {
+			run("starts.Starts."+name, pool, fields{}, nil)
+		}
+	}
+	run("starts.Starts.lost_response_without_kv", "prefork", fields{"kv_max_rows": 0}, nil)
+	run("starts.Starts.renewals_on_an_older_server", "prefork", fields{}, func(x *exchange, forward func()) {
+		x.body = strings.Replace(x.body, `"also"`, `"unknown"`, 1)
+		forward()
+	})
 }
 
 // steps sets the functions that the scenario's calls of harness_step run, one for each call.
@@ -68,12 +105,6 @@ func (a *celeryApp) steps(steps ...func()) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { steps[calls.Add(1)-1]() }))
 	a.Cleanup(server.Close)
 	a.env = append(a.env, "STEP_URL="+server.URL)
-}
-
-func (a *celeryApp) recordRequests() *proxy {
-	p := newProxy(a.T, a.url)
-	a.url = p.url
-	return p
 }
 
 func wantRateLimited(a *celeryApp, _ string) {

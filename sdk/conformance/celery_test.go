@@ -17,6 +17,15 @@ func TestCelery(t *testing.T) {
 	newCeleryApp(t, server, server.key).scenario("Pools.prefork")
 }
 
+// TestCeleryWrites gives four faults each to sending a task, its early ack and its result. The long group has the other writes.
+func TestCeleryWrites(t *testing.T) {
+	t.Parallel()
+	server := newServer(t)
+	app := newCeleryApp(t, server, server.key)
+	app.allowFaults()
+	app.unittest("writes.Writes.quick")
+}
+
 // celeryApp is the application in testdata/celery, on one cluster.
 type celeryApp struct {
 	*testing.T
@@ -31,7 +40,7 @@ func newCeleryApp(t *testing.T, server *server, key string) *celeryApp {
 		t.Fatal(err)
 	}
 	return &celeryApp{t, project{"testdata/celery", server.url, key}, root, []string{
-		"PYTHONPATH=" + root + "/sdk/python:" + testkit.Installed(t, "../../bin/celery"),
+		"PYTHONPATH=" + root + "/sdk/python:" + root + "/sdk/conformance/testdata/tasks:" + testkit.Installed(t, "../../bin/celery"),
 		"FOLDER=" + t.TempDir(), "SERVER_URL=" + server.url, "ADMIN_KEY=" + key,
 	}}
 }
@@ -39,5 +48,22 @@ func newCeleryApp(t *testing.T, server *server, key string) *celeryApp {
 // scenario runs a method of scenarios.py.
 func (a *celeryApp) scenario(name string) {
 	a.Helper()
-	a.run(a.T, slices.Concat([]string{"env"}, a.env, []string{a.root + "/scripts/python.sh", "-m", "unittest", "scenarios." + name})...)
+	a.unittest("scenarios." + name)
+}
+
+func (a *celeryApp) recordRequests() *proxy {
+	p := newProxy(a.T, a.url)
+	a.url = p.url
+	return p
+}
+
+func (a *celeryApp) allowFaults() *proxy {
+	p := a.recordRequests()
+	a.env = append(a.env, scriptFaults(a.T, p))
+	return p
+}
+
+func (a *celeryApp) unittest(name string) {
+	a.Helper()
+	a.run(a.T, slices.Concat([]string{"env"}, a.env, []string{a.root + "/scripts/python.sh", "-m", "unittest", name})...)
 }

@@ -65,7 +65,8 @@ func testDjangoBackend(t *testing.T, server *server, python string) {
 	}
 	only := fields{"produce": []string{"tasks.*"}, "consume": []string{"tasks.*"}, "kv": []string{"django-tasks"}}
 	cmd := tests.command(t.Context(), python, "-m", "unittest", "-v")
-	cmd.Env = append(cmd.Env, "DJANGO_SETTINGS_MODULE=settings",
+	p := newProxy(t, server.url)
+	cmd.Env = append(cmd.Env, "DJANGO_SETTINGS_MODULE=settings", "PYTHONPATH=../tasks", "PROXY_URL="+p.url, scriptFaults(t, p),
 		"RESTRICTED_KEY="+addKey(fields{"name": "restricted", "scopes": []string{"produce", "consume"}, "only": only}),
 		"CONSUME_KEY="+addKey(fields{"name": "consume", "scopes": []string{"consume"}}),
 		"SHORT_HORIZON_KEY="+server.newKey(t, fields{"timer_horizon_s": 2}),

@@ -16,11 +16,10 @@ from unittest import mock
 from celery import Celery, chord, group
 from celery.app.task import Context
 from celery.exceptions import ImproperlyConfigured, TimeoutError
+from faults import requests
 from kombu.exceptions import EncodeError, OperationalError
 from shop import FOLDER, URL, add, app, describe, fail, grow_chord, hold, hold_and_retry, note, refuse, repeat, retry_twice
-from support import PATIENCE, Scenario, finish, harness_step, runs, until
-
-DAY = 86_400
+from support import DAY, PATIENCE, Scenario, finish, harness_step, runs, until
 
 
 def inspect(worker):
@@ -230,6 +229,13 @@ class Settings(Scenario):
         self.assertCountEqual(runs(), names)
         harness_step()
 
+    def waiting_sender(self):
+        with self.assertLogs("queengate", "WARNING") as logs:
+            until(lambda: note.delay("a") and logs.output)
+            note.delay("b"), note.delay("c")
+        [line] = logs.output
+        self.assertRegex(line, "waiting for the limit .*msgs")
+
     def idle_worker(self):
         self.worker("--queues=celery", concurrency=4)
         harness_step()
@@ -253,6 +259,17 @@ class Results(Scenario):
             with self.assertRaisesRegex(EncodeError, "stores at most"):
                 too_large.get(PATIENCE)
         until(lambda: not self.counts())
+
+    def progress(self):
+        for n in range(20):
+            app.backend.store_result("task", n, "PROGRESS")
+        self.assertEqual(len(requests("/kv")), 20)
+        other = Celery(backend=URL, set_as_current=False).backend
+        for backend, state in (other, "STARTED"), (app.backend, "PROGRESS"), (other, "SUCCESS"):
+            backend.store_result("task", None, state)
+            self.assertEqual(app.AsyncResult("task").state, state)
+        app.backend.store_result("task", None, "PROGRESS")
+        self.assertEqual(app.AsyncResult("task").state, "SUCCESS")
 
     def expiry_and_compression(self):
         app.conf.update(result_expires=timedelta(hours=1), result_failure_expires=timedelta(hours=5), result_compression="zlib")

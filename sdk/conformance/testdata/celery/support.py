@@ -15,6 +15,7 @@ from shop import FOLDER
 from queengate import Queengate
 
 PATIENCE = 120
+DAY = 86_400
 
 
 def runs():

@@ -1,5 +1,6 @@
 """The tasks of test_backend.py. They report to the worker's output, and wait for files."""
 
+import ctypes
 import os
 import signal
 import sys
@@ -59,6 +60,11 @@ def wait_for(context, path, fail_first=False):
     if fail_first and context.attempt == 1:
         raise ValueError("first attempt")
     return context.attempt
+
+
+@task
+def hold_the_gil(seconds):
+    ctypes.PyDLL(None).sleep(seconds)
 
 
 @task

@@ -25,6 +25,7 @@ from queengate import InvalidRequestError, Queengate
 from queengate.django import WorkerLostError
 
 import tasks
+from faults import fault
 
 URL, KEY = os.environ["URL"], os.environ["KEY"]
 django.setup()
@@ -209,6 +210,49 @@ class BackendTest(unittest.TestCase):
         self.assertEqual(self.exit_status(self.worker("--lease", "3")), -signal.SIGKILL)
         self.worker()
         self.assertEqual((self.dead_letters(), self.reaches("SUCCESSFUL", result).attempts), ([], 1))
+
+    def test_a_lost_ack_does_not_repeat_a_failed_task(self):
+        result = self.enqueue(tasks.read, "die before the ack")
+        self.assertEqual(self.exit_status(self.worker("--lease", "3")), -signal.SIGKILL)
+        self.worker()
+        [letter] = self.dead_letters()
+        self.assertRegex(letter.error, "^FileNotFoundError: ")
+        self.assertEqual(self.reaches("FAILED", result).attempts, 1)
+
+    def test_a_task_that_outlasts_its_lease_runs_once_without_results(self):
+        self.configure(RESULT_TTL=0)
+        self.enqueue(tasks.hold_the_gil, 4)
+        self.worker("--lease", "3")
+        self.assertEqual((self.dead_letters(), self.log.read_text().count("RUNNING")), ([], 1))
+
+    def test_a_task_does_not_start_after_its_lease_is_lost(self):
+        for kind in "cut", "mute":
+            result = self.enqueue(tasks.echo, kind)
+            self.configure(URL=os.environ["PROXY_URL"])
+            with fault(kind, "/kv.*RUNNING") as await_hit:
+                first = self.worker("--lease", "3")
+                await_hit()
+                first.send_signal(signal.SIGSTOP)
+                self.configure()
+                second = self.worker()
+                self.value_of(result)
+            first.send_signal(signal.SIGCONT)
+            for worker in first, second:
+                worker.terminate()
+                self.assertEqual(self.exit_status(worker), 0)
+            self.assertEqual((self.log.read_text().count(f"{result.id} RUNNING"), self.value_of(result)), (1, kind))
+
+    def test_repeated_and_late_writes_keep_the_result(self):
+        self.configure(URL=os.environ["PROXY_URL"])
+        self.worker()
+        for pattern in "/kv.*READY", "/push", "/kv.*RUNNING", "/kv.*SUCCESSFUL", "/ack":
+            for kind in "lost", "late", "429":
+                with fault(kind, pattern) as await_hit:
+                    result = self.reaches("SUCCESSFUL", self.enqueue(tasks.echo, kind))
+                    await_hit()
+                self.assertEqual(self.dead_letters(), [])
+                result.refresh()
+                self.assertEqual((result.status, result.return_value, result.attempts), ("SUCCESSFUL", kind, 1), pattern)
 
     def test_a_task_that_kills_its_workers_fails(self):
         result = self.enqueue(tasks.crash)
