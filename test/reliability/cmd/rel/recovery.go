@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/internal/recovery"
+	"github.com/queengate/queengate/deploy/rel/lab"
 )
 
 const recoveryUsage = "[-faults A,B] [-parallel N] [-baseline DIR]    what each fault costs clients, and how soon service is normal again"
@@ -81,7 +82,11 @@ func prepareRecovery(ctx context.Context, product, binary, out string, progress 
 	if err != nil {
 		return nil, err
 	}
-	drivers, err := recovery.BuildDrivers(ctx, b.root, b.out)
+	checkout, err := lab.Root(".") // all versions use the Celery that is installed here
+	if err != nil {
+		checkout = b.root
+	}
+	drivers, err := recovery.BuildDrivers(ctx, b.root, b.out, filepath.Join(checkout, "bin/celery"))
 	return &recoveryVersion{bench: b.printingTo(progress), drivers: drivers}, err
 }
 

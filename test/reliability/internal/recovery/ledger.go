@@ -18,11 +18,12 @@ const (
 	orderedMessages kind = "ordered messages"
 	delayedJobs     kind = "delayed jobs"
 	kafkaRecords    kind = "Kafka records"
+	celeryTasks     kind = "Celery tasks"
 )
 
-var kinds = []kind{unorderedJobs, orderedMessages, delayedJobs, kafkaRecords}
+var kinds = []kind{unorderedJobs, orderedMessages, delayedJobs, kafkaRecords, celeryTasks}
 
-// workload is one kind of load in one SDK, or in librdkafka.
+// workload is one kind of load in one SDK, in librdkafka, or with one of Celery's ack modes.
 type workload struct {
 	kind   kind
 	client string
@@ -37,7 +38,7 @@ type job struct {
 	length           time.Duration
 
 	accepted    bool
-	unconfirmed bool // the Kafka producer is still sending it
+	unconfirmed bool // the Kafka or Celery producer is still sending it
 	finished    bool
 	dead        bool
 	offsets     []int64 // at which it is stored

@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 )
@@ -24,6 +25,7 @@ func (r *run) startProcess(ctx context.Context, p *process, name string, command
 	if err != nil {
 		return err
 	}
+	cmd.Cancel = func() error { return errors.Join(cmd.Process.Kill(), stdin.Close()) } // its children see the end of input
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err

@@ -47,7 +47,7 @@ func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ")
 
 // Table formats the result of each fault in Markdown. A result is nil if its run failed.
 func Table(faults []Fault, results []*Result) string {
-	header := []string{"Fault", "Jobs", "Ordered", "Delayed", "Kafka"}
+	header := []string{"Fault", "Jobs", "Ordered", "Delayed", "Kafka", "Celery"}
 	for _, v := range violations {
 		header = append(header, string(v))
 	}

@@ -55,7 +55,7 @@ func TestEveryMissedExpectationFails(t *testing.T) {
 func TestTableTellsZeroFromNotMeasured(t *testing.T) {
 	t.Parallel()
 	old := healthy(withoutDelayed, with(repeated, unorderedJobs), with(repeated, orderedMessages), taking(4*time.Second))
-	want := "| old | 9 | 9 | not measured | 9 | 0 | 2 | 0 | 0 | 0 | 0 | 0 | 4 | 0 | none |\n| failed |" + strings.Repeat(" not measured |", 14) + "\n"
+	want := "| old | 9 | 9 | not measured | 9 | 9 | 0 | 2 | 0 | 0 | 0 | 0 | 0 | 4 | 0 | none |\n| failed |" + strings.Repeat(" not measured |", 15) + "\n"
 	if got := Table([]Fault{{title: "old"}, {title: "failed"}}, []*Result{old, nil}); !strings.HasSuffix(got, want) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}

@@ -30,12 +30,15 @@ type run struct {
 	*ledger
 	fault    Fault
 	lab      *lab.Lab
-	drivers  Drivers
+	drivers  map[string][]string // by SDK
 	url, key string
 	http     http.Client
 	log      *log.Logger
 	abort    context.CancelCauseFunc
 	queues   []string // that SDKs consume
+
+	celeryCommand []string // nil if the SDK is too old
+	celery        process
 
 	workerURL     string
 	responseDelay atomic.Int64       // of the slow proxy, in nanoseconds
@@ -85,7 +88,7 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 	ctx, abort := context.WithCancelCause(ctx)
 	r := &run{
 		ledger: newLedger(), fault: f,
-		lab: l, drivers: drivers, url: "http://" + l.Balancer.Addr, key: tenant.Key,
+		lab: l, drivers: drivers.sdks, celeryCommand: drivers.celery, url: "http://" + l.Balancer.Addr, key: tenant.Key,
 		http:  http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: 10 * time.Second}},
 		log:   log.New(timeline, "", log.Ltime|log.Lmicroseconds|log.LUTC),
 		abort: abort, workers: map[string]*worker{}, stopped: make(chan struct{}),
@@ -122,7 +125,7 @@ func (r *run) startLoad(ctx context.Context) error {
 		r.produce(ctx, sdk, 4, time.Second)
 		r.produceOrdered(ctx, sdk)
 	}
-	if err := errors.Join(r.startDelayed(ctx), r.startKafka(ctx)); err != nil {
+	if err := errors.Join(r.startDelayed(ctx), r.startKafka(ctx), r.startCelery(ctx)); err != nil {
 		return err
 	}
 	r.monitor(ctx)
@@ -149,6 +152,7 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 			r.push(ctx, sdk, 5, 15*time.Second)
 			r.push(ctx, sdk, 5, 45*time.Second)
 		}
+		r.sendTasks(45 * time.Second)
 		sleep(ctx, 8*time.Second) // their leases are nearly due for renewal, which is the worst moment for a fault
 	}
 	began := time.Now()
@@ -159,7 +163,9 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 	ended := time.Now()
 	r.log.Print("the fault has ended")
 	result := &Result{}
-	interrupted := func(j job) bool { return j.kind == unorderedJobs && j.unfinished() && j.due.Before(ended) }
+	interrupted := func(j job) bool {
+		return (j.kind == unorderedJobs || j.kind == celeryTasks) && j.unfinished() && j.due.Before(ended)
+	}
 	result.recovered = until(ctx, func() bool { return r.stableSince(ended, stableTime) && r.count(interrupted) == 0 })
 	r.allowAbandonedSession(ended)
 	symptom, at := r.lastSymptom(ended)
@@ -176,9 +182,10 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 func (r *run) countJobs(ctx context.Context, result *Result) error {
 	var err error
 	until(ctx, func() bool {
-		unconfirmed := r.count(func(j job) bool { return j.unconfirmed })
+		// A Celery task leaves its queue before it runs.
+		inClients := r.count(func(j job) bool { return j.unconfirmed || j.kind == celeryTasks && j.unfinished() })
 		result.waiting, err = r.countWaiting(ctx)
-		return err == nil && unconfirmed+result.waiting == 0
+		return err == nil && inClients+result.waiting == 0
 	})
 	if err := errors.Join(err, r.readDeadLetters(ctx), r.readOffsets(ctx), r.allowResentRecords(ctx), context.Cause(ctx)); err != nil {
 		return err

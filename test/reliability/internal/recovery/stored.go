@@ -1,9 +1,18 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 )
+
+// storedPayload is a job's payload, or a Celery message.
+type storedPayload struct {
+	payload
+	Headers struct{ Job int }
+}
+
+func (p storedPayload) job() int { return cmp.Or(p.ID, p.Headers.Job) }
 
 // countWaiting counts the unfinished jobs that the server holds. It reads in the order in which jobs move, so that it misses none.
 func (r *run) countWaiting(ctx context.Context) (waiting int, _ error) {
@@ -37,7 +46,9 @@ func (r *run) countWaiting(ctx context.Context) (waiting int, _ error) {
 // readDeadLetters marks the jobs that have become dead letters.
 func (r *run) readDeadLetters(ctx context.Context) error {
 	for _, queue := range r.queues {
-		var dead struct{ Messages []struct{ Data *payload } }
+		var dead struct {
+			Messages []struct{ Data *storedPayload }
+		}
 		if err := r.call(ctx, "/dlq?limit=1000&queue="+queue, nil, &dead); err != nil {
 			return err
 		}
@@ -45,7 +56,7 @@ func (r *run) readDeadLetters(ctx context.Context) error {
 			if m.Data == nil {
 				return fmt.Errorf("a dead letter of %s has no payload", queue)
 			}
-			r.update(m.Data.ID, func(j *job) { j.dead = true })
+			r.update(m.Data.job(), func(j *job) { j.dead = true })
 		}
 	}
 	return nil
@@ -61,7 +72,7 @@ func (r *run) readOffsets(ctx context.Context) error {
 					HighWatermark int64
 					Records       []struct {
 						Offset  int64
-						Payload payload
+						Payload storedPayload
 					}
 				}
 			}
@@ -73,7 +84,7 @@ func (r *run) readOffsets(ctx context.Context) error {
 				return fmt.Errorf("fetch %s/%s at offset %d: no records: %s", p.queue, p.name, next, entry.Error)
 			}
 			for _, record := range entry.Records {
-				r.update(record.Payload.ID, func(j *job) { j.storedAt(record.Offset) })
+				r.update(record.Payload.job(), func(j *job) { j.storedAt(record.Offset) })
 				next, end = record.Offset+1, entry.HighWatermark
 			}
 		}

@@ -16,21 +16,26 @@ const concurrency = 50
 
 type object = map[string]any
 
-// Drivers holds the command of each SDK's conformance driver.
-type Drivers map[string][]string
+// Drivers holds the commands of one version's clients.
+type Drivers struct {
+	sdks   map[string][]string // the conformance drivers
+	celery []string
+}
 
-// BuildDrivers builds the Go driver of the source tree at root into dir. The TypeScript SDK must be compiled already.
-func BuildDrivers(ctx context.Context, root, dir string) (Drivers, error) {
+// BuildDrivers builds the Go driver of the source tree at root into dir. The TypeScript SDK must be compiled already, and Celery
+// installed in celeryPackages.
+func BuildDrivers(ctx context.Context, root, dir, celeryPackages string) (Drivers, error) {
 	binary := filepath.Join(dir, "godriver")
 	build := exec.CommandContext(ctx, "go", "build", "-C", root, "-o", binary, "./sdk/conformance/godriver")
 	if out, err := build.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("build the Go SDK's driver: %w\n%s", err, out)
+		return Drivers{}, fmt.Errorf("build the Go SDK's driver: %w\n%s", err, out)
 	}
-	return Drivers{
+	celery, err := celeryCommand(root, celeryPackages)
+	return Drivers{celery: celery, sdks: map[string][]string{
 		"go":         {binary},
 		"typescript": {"node", filepath.Join(root, "sdk/typescript/dist/test/driver.js")},
 		"python":     {filepath.Join(root, "scripts/python.sh"), filepath.Join(root, "sdk/python/tests/driver.py"), "blocking"},
-	}, nil
+	}}, err
 }
 
 // worker is a driver's process, which runs several consumers. Each has a client of its own.
