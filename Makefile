@@ -250,7 +250,7 @@ test/celery: bin/celery-suite/.packages bin/celery-source/.unpacked ## Celery's 
 	$(GOTEST) celery -count 1 -parallel 2 $(ARGS)
 
 test/clients: test-setup test/queen ## only Queen's SDK, our SDKs inside frameworks, Kafka's clients and the comparison with Apache Kafka
-	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaOracle)$$' $(ARGS)
+	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaClientRetries|KafkaOracle)$$' $(ARGS)
 
 test/browser: browser-setup ## only the dashboard in Chromium; ARGS passes flags to Playwright
 	$(NPM) test -- $(ARGS)
@@ -290,11 +290,11 @@ rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
 	cd test/reliability && go run ./cmd/rel kafka $(ARGS)
 
-rel-recovery: $(TS)/dist/.built ## what each fault costs SDK workers and Kafka clients, as a table (needs root); ARGS="-faults redis" selects some
+rel-recovery: $(TS)/dist/.built bin/celery/.packages ## what each fault costs SDK workers and Kafka clients, as a table (needs root); ARGS="-faults redis" selects some
 	@scripts/need.sh postgres redis haproxy node20 python kafka
 	cd test/reliability && go run ./cmd/rel recovery $(ARGS)
 
-rel-compare: $(TS)/dist/.built ## the figures of that table that got worse since the last release; OLD and NEW name other commits
+rel-compare: $(TS)/dist/.built bin/celery/.packages ## the figures of that table that got worse since the last release; OLD and NEW name other commits
 	@scripts/need.sh postgres redis haproxy node20 python kafka
 	OLD="$(OLD)" NEW="$(NEW)" scripts/compare-recovery.sh $(ARGS)
 
