@@ -134,12 +134,12 @@ class AsyncJobs:
     async def _page(self, **query: object) -> Any:
         return (await self._transport.request("GET", path("jobs", queue=self._queue, **query))).body
 
-    async def _act(self, action: str, ref: dict[str, Any]) -> Any:
+    async def _act(self, action: str, ref: dict[str, Any], *, repeatable: bool = False) -> Any:
         target = path("queues", self._queue, "jobs", action)
         writes = [job_resource(self._queue, ref["partition"], ref["transactionId"])] if ref.get("transactionId") else []
         if ref.get("timerKey"):
             writes.append(("timer", self._queue, ref["timerKey"]))
         # A repeated retry could end the delay after the job's next failure too.
-        repeatable = action == "cancel" and ref.get("offset") is not None
+        repeatable = repeatable or action == "cancel" and ref.get("offset") is not None
         async with self._transport.in_order(writes):
             return (await self._transport.request("POST", target, encode_object(**ref), repeatable=repeatable)).body

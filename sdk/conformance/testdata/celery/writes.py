@@ -119,6 +119,20 @@ class Writes(Scenario):
             self.assertCountEqual(stored(), [result.id for result in delayed])
         self.check_runs()
 
+    def purges(self):
+        def delay(name):
+            note.apply_async([name], task_id=name, countdown=DAY)
+
+        def purge(name):
+            delay(name)
+            app.control.purge()
+
+        self.start_worker()
+        reject_once.delay("dead", False)  # so that a purge cancels each task instead of clearing the queue
+        until(lambda: self.counts() == {"dead": 1})
+        for name, _ in self.under_faults("/jobs/cancel.*NAME", purge, lambda name: delay(name.upper())):
+            self.assertEqual([self.queue.timer(timer.key).data["body"][0][0] for timer in self.queue.timers()], [name.upper()])
+
     def new_queues(self):
         for name, _ in self.under_faults("/configure.*NAME", lambda name: note.apply_async(["first"], queue=name),
                                          lambda name: note.apply_async(["second"], queue=name)):

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from .._delivery import pop, pop_path, settle
 from .._errors import NotFoundError, PermissionDeniedError, QueengateError
+from .._jobs import _job_ref
 from .._lease import Ack, Delivery, split_leases
 from .._queue import AsyncQueue
 from ._envelope import Envelope, decode
@@ -63,7 +64,8 @@ async def _cancel_delayed(queue: AsyncQueue[Envelope]) -> int:
     for listing in jobs.list("delayed"), jobs.list("retrying"):
         async for job in listing:
             try:
-                await jobs.cancel(job)
+                # A repeat may cancel another job with that id, which a purge wants too.
+                await jobs._act("cancel", _job_ref(job, None, None, None, None), repeatable=True)
                 cancelled += 1
             except QueengateError as error:
                 if error.status not in (404, 409):  # it has finished meanwhile
