@@ -102,14 +102,8 @@ class _Prefork:
         self._stopping = False
         try:
             loop(*args)
-        except WorkerShutdown:
+        except (WorkerShutdown, Exception):
             self._finish_starts()
-            raise
-        except Exception:
-            if self._has_unstarted():  # Celery has reset the event loop
-                self._controller.register_with_event_loop(self._hub)
-                self.attach()
-                self._finish_starts()
             raise
         finally:
             self._waiting.clear()  # closing the channel releases them
@@ -119,6 +113,9 @@ class _Prefork:
     def _finish_starts(self) -> None:
         """Celery discards the tasks that no child has accepted, and the server would not deliver an acknowledged one again."""
         self._stopping = True
+        if self._has_unstarted() and not self._hub.readers:  # Celery resets its event loop after an error, and 5.5 at any exit
+            self._controller.register_with_event_loop(self._hub)
+            self.attach()
         while self._has_unstarted() and self._pool.active and state.should_terminate is None:
             with suppress(WorkerShutdown):  # a second command to shut down
                 next(self._hub.create_loop())
