@@ -19,7 +19,7 @@ func pushOf(op string, list ...fields) fields { return fields{"op": op, "items":
 func pushJob(data string) fields              { return pushOf("push", fields{"data": data}) }
 func putX(value string) fields                { return fields{"op": "kvPut", "key": "x", "value": value} }
 func inTransaction(list ...fields) fields     { return fields{"op": "transaction", "steps": list} }
-func pushEphemeral(data string) fields { return fields{"op": "ephemeralPush", "value": data} }
+func pushEphemeral(data string) fields        { return fields{"op": "ephemeralPush", "value": data} }
 
 func ephemeralLength(n int) fields      { return fields{"op": "ephemeralConfigure", "count": n} }
 func registerStream(hash string) fields { return fields{"op": "registerStream", "key": hash} }
