@@ -64,7 +64,7 @@ func readKafkaFrame(from io.Reader) ([]byte, error) {
 	if _, err := io.ReadFull(from, frame); err != nil {
 		return nil, err
 	}
-	frame = append(frame, make([]byte, binary.BigEndian.Uint32(frame))...)
+	frame = slices.Concat(frame, make([]byte, binary.BigEndian.Uint32(frame)))
 	_, err := io.ReadFull(from, frame[4:])
 	return frame, err
 }

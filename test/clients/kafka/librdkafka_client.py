@@ -34,7 +34,8 @@ def produce() -> None:
 admin = AdminClient(login)
 admin.create_topics([NewTopic("t", 1, 1)])["t"].result()
 
-producer = Producer({**login, "enable.idempotence": "IDEMPOTENT" in os.environ, **dict(setting.split("=") for setting in sys.argv[1:])})
+producer = Producer({**login, "enable.idempotence": "IDEMPOTENT" in os.environ,
+                     **dict(setting.split("=") for setting in sys.argv[1:])})
 threading.Thread(target=produce, daemon=True).start()
 consumer = Consumer({**login, "group.id": "g", "auto.offset.reset": "earliest"})
 consumer.subscribe(["t"])

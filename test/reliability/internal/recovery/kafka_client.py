@@ -45,7 +45,8 @@ class ProtocolLog(logging.Handler):
 def consume() -> None:
     logger, log = logging.Logger("consumer"), ProtocolLog()
     logger.addHandler(log)
-    consumer = Consumer({**common, "group.id": settings["group"], "auto.offset.reset": "earliest", "debug": "protocol"}, logger=logger)
+    consumer = Consumer({**common, "group.id": settings["group"], "auto.offset.reset": "earliest", "debug": "protocol"},
+                        logger=logger)
     consumer.subscribe([topic], on_assign=lambda *_: emit("assigned"), on_lost=lambda *_: emit("lost", heartbeat=log.heartbeat))
     while True:
         if (record := consumer.poll(1)) is None:
