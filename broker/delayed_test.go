@@ -222,8 +222,8 @@ func TestJobsForOneTimeKeepTheirOrder(t *testing.T) {
 	}
 }
 
+// It runs alone, because each search of 10,000 jobs must finish within the broker's time limit for a read.
 func TestASearchAlternatesBetweenDelayedJobsAndTheLog(t *testing.T) {
-	t.Parallel()
 	w := serveTimers(t, setup(t, nil).pool, nil)
 	w.push(`{"items":[{"queue":"q","transactionId":"plain","payload":"secret"}]}`)
 	w.schedule(delayedPush("fired", `"delayMs":0`))

@@ -37,7 +37,7 @@ func (m *mint) tenancy(c *Config) {
 func (m *mint) token(c wire.CellClaims) string {
 	m.t.Helper()
 	if c.Expires.IsZero() {
-		c.Expires = time.Now().Add(time.Minute)
+		c.Expires = time.Now().Add(time.Hour) // longer than any test
 	}
 	token, err := wire.SignCell(m.key, "cell-1", c, time.Now())
 	if err != nil {

@@ -308,8 +308,8 @@ func TestGzipBodies(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "the body budget is released", func() bool { return w.gateway.budget.Used() == 0 })
 }
 
+// It runs alone, because the client must send 20 MiB before the gateway stops reading a refused request.
 func TestChunkExtensionsAndVersions(t *testing.T) {
-	t.Parallel()
 	w := setup(t, options{})
 	chunked := func(extension string) string {
 		return w.head("POST", "/api/v1/push", "Transfer-Encoding: chunked") + fmt.Sprintf("%x%s\r\n%s\r\n0\r\n\r\n", len(aPush), extension, aPush)
