@@ -79,7 +79,9 @@ func scriptFaults(t *testing.T, p *proxy) string {
 		if x := f.late.Load(); x != nil {
 			late, response := httptest.NewRequestWithContext(r.Context(), f.method, x.uri, strings.NewReader(x.body)), httptest.NewRecorder()
 			late.Header = x.requestHeader
-			if p.ServeHTTP(response, late); response.Code/100 != 2 {
+			p.ServeHTTP(response, late)
+			cancelledByRetry := response.Code == http.StatusNotFound && strings.HasSuffix(x.uri, "/jobs/cancel")
+			if response.Code/100 != 2 && !cancelledByRetry {
 				t.Errorf("the late request %s got %d %s", x.uri, response.Code, response.Body)
 			}
 		}
