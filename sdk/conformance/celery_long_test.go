@@ -78,7 +78,9 @@ func TestCeleryFaults(t *testing.T) {
 			app.unittest(name)
 		})
 	}
-	for _, name := range []string{"sends", "acks", "renewals", "start_markers", "long_delays", "purges", "new_queues", "states", "chords", "changing_chords"} {
+	for _, name := range []string{
+		"sends", "acks", "renewals", "start_markers", "long_delays", "repeated_delays", "events", "purges", "new_queues", "states", "chords", "changing_chords",
+	} {
 		run("writes.Writes."+name, "prefork", fields{}, nil)
 	}
 	all := []string{"prefork", "threads", "gevent", "solo"}

@@ -47,14 +47,18 @@ func TestKafkaClientRetries(t *testing.T) {
 			run(name+"/abandoned", func(k *kafkaCluster) { kafkaAbandonedRequestsAreFenced(k.newRetryingClient(name)) })
 		}
 	}
+	for _, name := range []string{"console", "kcat"} {
+		for _, fault := range []string{"lost", "late", "limited"} {
+			run(name+"/"+fault, func(k *kafkaCluster) { k.newRetryingClient(name).runToolWithFault(fault) })
+		}
+	}
 	run("kafkajs/reconnect", kafkaJSKeepsItsOrderOnANewConnection)
 }
 
-func (c *retryingClient) runWithFault(name string, idempotent bool) {
+// newFault returns the fault with that name. A late request waits for the call of release.
+func (c *retryingClient) newFault(name string) (fault kafkaFault, release func()) {
 	released := make(chan struct{})
-	release := sync.OnceFunc(func() { close(released) })
-	defer release()
-	fault := loseResponse
+	fault = loseResponse
 	switch name {
 	case "late":
 		fault = func(x kafkaExchange) []byte {
@@ -70,6 +74,12 @@ func (c *retryingClient) runWithFault(name string, idempotent bool) {
 			return c.proxy.forwardRefused(x)
 		}
 	}
+	return fault, sync.OnceFunc(func() { close(released) })
+}
+
+func (c *retryingClient) runWithFault(name string, idempotent bool) {
+	fault, release := c.newFault(name)
+	defer release()
 	writes := []kmsg.Key{kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.OffsetCommit}
 	// After a closed connection, kafkajs and sarama fail to start instead of repeating InitProducerId.
 	if idempotent && (name == "limited" || c.name != "kafkajs" && !strings.HasPrefix(c.name, "sarama")) {
@@ -96,6 +106,41 @@ func (c *retryingClient) runWithFault(name string, idempotent bool) {
 	c.send("last") // some clients replace a failed commit only after another record
 	c.settle()
 	c.await("the commit", func() bool { return c.committed("g") == c.offsetAt("t", -1) })
+}
+
+// runToolWithFault tests a command-line tool, which reports only an exit status. Each record has a batch of its own, so newer
+// ones wait during every retry.
+func (c *retryingClient) runToolWithFault(name string) {
+	kcat := []string{
+		"kcat", "-b", c.proxy.addr, "-E", "-X", "security.protocol=SASL_PLAINTEXT",
+		"-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=any", "-X", "sasl.password=" + c.c.full,
+	}
+	produce := slices.Concat(kcat, []string{"-P", "-t", "t", "-X", "enable.idempotence=true", "-X", "batch.num.messages=1"})
+	consume := slices.Concat(kcat, []string{"-u", "-G", "g", "-X", "auto.offset.reset=earliest", "t"})
+	if c.name == "console" {
+		tools := newKafkaTools(c.kafkaCluster, kafkaPrograms(c.T))
+		tools.addr = c.proxy.addr
+		produce = tools.command("ConsoleProducer", "--producer.config", "--topic", "t", "--message-send-max-retries", "100", "--batch-size", "1")
+		consume = tools.command("consumer.ConsoleConsumer", "--consumer.config", "--topic", "t", "--group", "g", "--from-beginning")
+	}
+	fault, release := c.newFault(name)
+	defer release()
+	over := map[kmsg.Key]func() bool{}
+	for _, key := range []kmsg.Key{kmsg.InitProducerID, kmsg.Produce, kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.OffsetCommit} {
+		over[key] = c.proxy.next(key, fault)
+	}
+	want := []string{"retried", "newer-1", "newer-2"}
+	c.run(strings.Join(want, "\n")+"\n", produce...)
+	c.start(consume)
+	c.settle()
+	release()
+	for key, done := range over {
+		c.await("the fault of "+key.Name(), done)
+	}
+	c.await("the commit", func() bool { return c.committed("g") == int64(len(want)) })
+	if stored := c.storedValues("t"); !slices.Equal(stored, want) {
+		c.Errorf("stored are %v, want %v", stored, want)
+	}
 }
 
 func (c *retryingClient) compare(fault string, idempotent bool) {

@@ -15,11 +15,11 @@ import (
 // kafkaTools runs the classes behind Kafka's command-line tools, such as kafka-topics.sh.
 type kafkaTools struct {
 	*kafkaCluster
-	dir, login string
+	addr, dir, login string
 }
 
 func newKafkaTools(k *kafkaCluster, dir string) kafkaTools {
-	tools := kafkaTools{kafkaCluster: k, dir: dir}
+	tools := kafkaTools{kafkaCluster: k, addr: k.c.proc.Credentials.KafkaAddr, dir: dir}
 	tools.login = tools.file("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n" +
 		`sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="any" password="` + k.c.full + `";`)
 	return tools
@@ -36,7 +36,7 @@ func (k kafkaTools) command(class, loginFlag string, args ...string) []string {
 	if class != "kafka.admin.ConfigCommand" {
 		class = "org.apache.kafka.tools." + class
 	}
-	return javaCommand(k.dir, class, append([]string{"--bootstrap-server", k.c.proc.Credentials.KafkaAddr, loginFlag, k.login}, args...)...)
+	return javaCommand(k.dir, class, append([]string{"--bootstrap-server", k.addr, loginFlag, k.login}, args...)...)
 }
 
 // want runs an administrative tool, whose output must match a regular expression.

@@ -14,8 +14,8 @@ class Writes(Scenario):
         super().setUp()
         self.expected_runs = []
 
-    def start_worker(self, **settings):
-        self.worker("--without-mingle", broker_transport_options={"lease": 10}, **settings)
+    def start_worker(self, *args, **options):
+        self.worker("--without-mingle", *args, broker_transport_options={"lease": 10, **options})
 
     def under_faults(self, pattern, write, newer=None, method="POST"):
         """For each fault, calls `write` and then `newer` with a new name, and yields that name with the result of `write`.
@@ -36,6 +36,12 @@ class Writes(Scenario):
     def run_another(self, name):
         self.expected_runs.append(other := name.upper())
         self.assertEqual(note.delay(other).get(PATIENCE), other)
+
+    def delayed_tasks(self):
+        return [self.queue.timer(timer.key).data for timer in self.queue.timers()]
+
+    def delayed_names(self):
+        return [task["body"][0][0] for task in self.delayed_tasks()]
 
     def check_runs(self, **left):
         until(lambda: self.counts() == left)
@@ -108,16 +114,38 @@ class Writes(Scenario):
             self.programs[0].await_log(f"Discarding revoked task: shop.note[{result.id}]")
             until(lambda: result.state == "REVOKED")
 
-        def stored():
-            return [self.queue.timer(timer.key).data["body"][0][0] for timer in self.queue.timers()]
-
         self.start_worker()
         delayed = [result for _, result in self.under_faults(
             "/timers.*NAME", lambda name: note.apply_async([name], task_id=name, countdown=DAY))]
-        self.assertCountEqual(stored(), [result.id for result in delayed])
+        self.assertCountEqual(self.delayed_names(), [result.id for result in delayed])
         for _ in self.under_faults("/timers/celery/", revoke, method="DELETE"):
-            self.assertCountEqual(stored(), [result.id for result in delayed])
+            self.assertCountEqual(self.delayed_names(), [result.id for result in delayed])
         self.check_runs()
+
+    def repeated_delays(self):
+        def deliver_early(name):  # as the server does at the plan's timer horizon
+            envelope["headers"]["id"], envelope["body"][0] = name, [name]
+            self.queue.push(envelope, transaction_id=f"{name}/1")
+            until(lambda: self.queue.timer(f"{name}/1"))
+
+        note.apply_async(["template"], countdown=DAY)
+        [envelope] = self.delayed_tasks()
+        self.start_worker()
+        names = [name for pattern in ("/timers.*NAME", "/ack.*NAME") for name, _ in self.under_faults(pattern, deliver_early)]
+        self.check_runs(delayed=len(names) + 1)
+        self.assertCountEqual(self.delayed_names(), ["template", *names])
+
+    def events(self):
+        def succeeded():
+            bodies = [record.data["body"] for record in self.qg.queue("celery.broadcast").fetch(0, partition="celeryev").records]
+            events = [event for body in bodies for event in (body if isinstance(body, list) else [body])]
+            return [event["result"].strip("'") for event in events if event["type"] == "task-succeeded"]
+
+        self.start_worker("--task-events", "--without-heartbeat", events=True)
+        self.check_task("/push.*NAME.*task-succeeded", note)
+        until(lambda: set(succeeded()) >= set(self.expected_runs))
+        self.check_runs()
+        self.assertCountEqual(succeeded(), self.expected_runs)
 
     def purges(self):
         def delay(name):
@@ -131,7 +159,7 @@ class Writes(Scenario):
         reject_once.delay("dead", False)  # so that a purge cancels each task instead of clearing the queue
         until(lambda: self.counts() == {"dead": 1})
         for name, _ in self.under_faults("/jobs/cancel.*NAME", purge, lambda name: delay(name.upper())):
-            self.assertEqual([self.queue.timer(timer.key).data["body"][0][0] for timer in self.queue.timers()], [name.upper()])
+            self.assertEqual(self.delayed_names(), [name.upper()])
 
     def new_queues(self):
         for name, _ in self.under_faults("/configure.*NAME", lambda name: note.apply_async(["first"], queue=name),
