@@ -43,7 +43,8 @@ func (c celerySuite) run(t *testing.T) {
 
 	cmd := exec.CommandContext(t.Context(), filepath.Join(root, "scripts/python.sh"), "-m", "pytest", "t/integration",
 		"-p", "celery.contrib.pytest", "-p", "selection", "-p", "no:cacheprovider",
-		"--timeout=300", "--tb=short", "-rfER", fmt.Sprint("--min-passed=", c.minPassed))
+		"--tb=native", // the other styles parse source files, which can crash Python 3.11 while other threads run
+		"--timeout=300", "-rfER", fmt.Sprint("--min-passed=", c.minPassed))
 	cmd.Dir = filepath.Join(root, "bin/celery-source")
 	// The environment is not inherited, because variables such as CELERY_BROKER_URL would send the tests to other servers.
 	cmd.Env = append(c.startServers(t),
