@@ -41,8 +41,7 @@ func newServer(t *testing.T, env ...string) *server {
 }
 
 func startServer(t *testing.T, o stack.Options) *server {
-	// The broker's port is reserved too: up refuses to restart if another program listens on its previous one.
-	o.Args, o.Env = []string{"--http", testkit.FreeAddr(t), "--broker", testkit.FreeAddr(t)}, append(o.Env, stack.NoAuthThrottle)
+	o.Args, o.Env = []string{"--http", testkit.FreeAddr(t)}, append(o.Env, stack.NoAuthThrottle)
 	started := stack.Start(t, o)
 	up := started.Up
 	s := &server{

@@ -80,6 +80,8 @@ func New(t testing.TB, o Options) *Stack {
 		s.prepareFleet(t)
 	} else {
 		s.prepareUp()
+		// The port is reserved, because up refuses to restart if another program listens on its broker's previous one.
+		s.Up.Args = append([]string{"--broker", testkit.FreeAddr(t)}, s.Up.Args...)
 	}
 	return s
 }
