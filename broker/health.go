@@ -104,7 +104,8 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 func (b *Broker) livez(x *httpapi.Exchange) error {
 	x.Ctx.Response.Header.Set(wire.HeaderSpoolOption, "true")
 	x.Ctx.Response.Header.Set(wire.HeaderJobIDOptions, "true")
-	if verdict := b.copies.Announce(b.verifier.Lineage(&x.Ctx.Request.Header, x.Begin)); verdict != lineage.Unknown {
+	reason := lineage.Reason(x.Ctx.Request.Header.Peek(lineage.Header))
+	if verdict := b.copies.Announce(b.verifier.Lineage(&x.Ctx.Request.Header, x.Begin), reason); verdict != lineage.Unknown {
 		x.Ctx.Response.Header.Set(lineage.Header, string(verdict))
 	}
 	if b.offerMultiplexing(x.Ctx) {

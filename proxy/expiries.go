@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/controlplane/audit"
+	"github.com/queengate/queengate/internal/epoch"
 	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/plans"
 )
@@ -48,6 +49,8 @@ func (g *Gateway) reportExpiries(ctx context.Context, cell string) error {
 			} else if isNew && e.Lost() {
 				g.metrics.commitLosses.Inc()
 				g.log.Error("a cell's database has lost commits", "cell", cell, "last_write_at", e.LastWriteAt, "lost_until", e.LostUntil)
+			} else if isNew && e.Kind == epoch.Switch {
+				g.log.Warn("a cell's database was replaced; if you restored a backup, run `queengate reconcile` to notify the tenants", "cell", cell, "last_write_at", e.LastWriteAt)
 			}
 			req.Reported = append(req.Reported, e.ReportID)
 		}

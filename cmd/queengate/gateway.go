@@ -155,6 +155,9 @@ func (g *gateway) addAnnouncer(brokers map[string][]string) {
 	if g.options.cacheControlData {
 		o.File = g.options.dir.Path("control.lineage")
 	}
+	if g.options.dir != nil {
+		o.HeartbeatFile = g.options.dir.Path("control.heartbeat")
+	}
 	announcer, serving := presence.NewAnnouncer(o), g.health["gateway"]
 	g.health["gateway"] = func(ctx context.Context) (string, error) {
 		if err := announcer.Obstacle(); err != nil {

@@ -27,10 +27,13 @@ type repairs struct {
 // runReconcile lists the differences between the control database and the cells, and makes the repairs that were asked for.
 func runReconcile(ctx context.Context, in *invocation) error {
 	var want repairs
-	var keyFile string
+	var keyFile, lostEpoch string
+	r := &reconcile.Reconciler{}
 	c, err := in.load(func(fs *flag.FlagSet) {
 		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; without one, that of the settings or the data folder")
 		fs.BoolVar(&want.automatic, "repair", false, "make the repairs that need no decision; none deletes the only copy of a cluster")
+		fs.BoolVar(&r.TakeOver, "take-over", false, "make the cells serve this control database instead of one that is read-only or down")
+		fs.StringVar(&lostEpoch, "confirm-loss", "", "tell the tenants that the listed epoch `CELL@TIME` has undone their writes")
 		fs.TextVar(&want.wipe, "wipe", uuid.Nil, "delete the orphaned, deleted or misplaced data with this `id` for good")
 		fs.TextVar(&want.assign, "assign", uuid.Nil, "serve the cluster with this `id` from --cell, with the data that the cell has")
 		fs.StringVar(&want.cell, "cell", "", "`slug` of the cell to which --assign, --attach or --wipe applies")
@@ -45,7 +48,6 @@ func runReconcile(ctx context.Context, in *invocation) error {
 	if err := want.check(); err != nil {
 		return usageError{err}
 	}
-	r := &reconcile.Reconciler{}
 	defer r.Close()
 	if r.Key, err = findCellKey(c, keyFile); err != nil {
 		return usageError{err}
@@ -61,6 +63,11 @@ func runReconcile(ctx context.Context, in *invocation) error {
 	found, unread := r.Compare(ctx)
 	if err := want.checkListed(found); err != nil {
 		return errors.Join(err, unread)
+	}
+	if lostEpoch != "" {
+		if err := r.ConfirmLoss(ctx, lostEpoch); err != nil {
+			return errors.Join(fmt.Errorf("--confirm-loss: %w", err), unread)
+		}
 	}
 	// A repair can change the other differences of its data, so they are compared again before the next one.
 	tried := map[string]bool{}

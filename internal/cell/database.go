@@ -28,6 +28,7 @@ type Database struct {
 // OpenDatabase returns a pool without waiting for the server. The pool refuses an outdated schema, and checks it again
 // after every restart or failover, which can lose a migration. With migrate, Prepare updates the schema.
 func OpenDatabase(ctx context.Context, at pg.Config, migrate bool) (d *Database, err error) {
+	at.Log = cmp.Or(at.Log, slog.New(slog.DiscardHandler))
 	d = &Database{Watch: new(pg.Watch), at: at, migrate: migrate}
 	at.Watch = d.Watch
 	at.Admit = func(ctx context.Context, conn *pgconn.PgConn) error {
@@ -37,7 +38,7 @@ func OpenDatabase(ctx context.Context, at pg.Config, migrate bool) (d *Database,
 		if err := migrations.Check(ctx, conn, migrations.Broker); err != nil {
 			return err
 		}
-		return beginCellEpoch(ctx, cmp.Or(at.Log, slog.New(slog.DiscardHandler)), conn)
+		return beginCellEpoch(ctx, at.Log, conn, d.loadWitness())
 	}
 	if d.Pool, err = pg.Open(ctx, at); err != nil {
 		return nil, err
@@ -58,10 +59,11 @@ func (d *Database) Prepare(ctx context.Context) error {
 	return d.Pool.Ping(ctx)
 }
 
-// Close closes all connections.
+// Close closes all connections, and saves the witness.
 func (d *Database) Close() {
 	d.Watch.Close()
 	d.Pool.Close()
+	d.saveWitness()
 }
 
 // Migrate updates a schema on a separate connection, so that the pool's timeouts do not apply.

@@ -49,11 +49,18 @@ func TestEachIncarnationIsRecordedOnceAndRaisesKVVersions(t *testing.T) {
 	}
 	want(primary.DSN(), epoch.First)
 	backup, standby := primary.Standby(), primary.Standby()
+	pointInTime := primary.Standby()
+	pointInTime.Exec("ALTER SYSTEM SET recovery_target_time = '" + primary.Ask("SELECT now()::text") + "'")
+	pointInTime.Stop()
 	backup.Detach()
 	backup.Stop()
 	primary.Exec("CREATE TABLE replicated ()")
 	standby.AwaitReplay(primary)
 	standby.Detach()
+	pointInTime.Start()
+	testkit.Eventually(t, testkit.Patience, "the recovery target", func() bool { return pointInTime.Ask("SELECT pg_get_wal_replay_pause_state()") == "paused" })
+	pointInTime.Promote()
+	want(pointInTime.DSN(), epoch.First, epoch.Restore)
 
 	primary.Kill()
 	primary.Start()
@@ -68,12 +75,12 @@ func TestEachIncarnationIsRecordedOnceAndRaisesKVVersions(t *testing.T) {
 	standby.ResumeCommits()
 	want(standby.DSN(), epoch.First, epoch.Failover)
 
-	backup.Start()
+	backup.Start() // as Patroni starts a member
 	backup.Promote()
-	want(backup.DSN(), epoch.First, epoch.Restore)
+	want(backup.DSN(), epoch.First, epoch.Switch)
 
 	standby.Exec("CREATE DATABASE dump TEMPLATE postgres")
-	want(strings.NewReplacer("dbname=postgres", "dbname=dump", "/postgres?", "/dump?").Replace(standby.DSN()), epoch.First, epoch.Failover, epoch.Restore)
+	want(strings.NewReplacer("dbname=postgres", "dbname=dump", "/postgres?", "/dump?").Replace(standby.DSN()), epoch.First, epoch.Failover, epoch.Switch)
 }
 
 func TestAnAdmissionMayOutlastTheConnectTimeout(t *testing.T) {

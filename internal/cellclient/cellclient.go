@@ -122,7 +122,7 @@ func (b *Broker) Call(ctx context.Context, tenant uuid.UUID, method, path string
 			err = fmt.Errorf("broker %s: %w", b.Address, err)
 		}
 	}()
-	resp, err := b.send(ctx, tenant, method, path, body)
+	resp, err := b.send(ctx, tenant, method, path, body, lineage.Running)
 	if err != nil {
 		return nil, err
 	}
@@ -145,8 +145,8 @@ func (b *Broker) Call(ctx context.Context, tenant uuid.UUID, method, path string
 }
 
 // Announce presents the lineage to the broker, and returns its verdict.
-func (b *Broker) Announce(ctx context.Context) lineage.Verdict {
-	resp, err := b.send(ctx, uuid.Nil, http.MethodGet, "/livez", nil)
+func (b *Broker) Announce(ctx context.Context, reason lineage.Reason) lineage.Verdict {
+	resp, err := b.send(ctx, uuid.Nil, http.MethodGet, "/livez", nil, reason)
 	if err != nil {
 		return lineage.Unknown
 	}
@@ -155,7 +155,7 @@ func (b *Broker) Announce(ctx context.Context) lineage.Verdict {
 	return lineage.Verdict(resp.Header.Get(lineage.Header))
 }
 
-func (b *Broker) send(ctx context.Context, tenant uuid.UUID, method, path string, body []byte) (*http.Response, error) {
+func (b *Broker) send(ctx context.Context, tenant uuid.UUID, method, path string, body []byte, reason lineage.Reason) (*http.Response, error) {
 	now := time.Now()
 	token, err := wire.SignCell(b.key, b.cell.Slug, wire.CellClaims{
 		Subject: "operator", Access: wire.AccessInternal, Tenant: tenant, Expires: now.Add(5 * time.Minute), Lineage: b.cell.Lineage(),
@@ -170,6 +170,9 @@ func (b *Broker) send(ctx context.Context, tenant uuid.UUID, method, path string
 	req.Header.Set("Authorization", "Bearer "+token)
 	if tenant != uuid.Nil {
 		req.Header.Set(wire.HeaderTenant, tenant.String())
+	}
+	if reason != lineage.Running {
+		req.Header.Set(lineage.Header, string(reason))
 	}
 	return b.transport.RoundTrip(req)
 }

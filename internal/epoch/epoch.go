@@ -16,7 +16,8 @@ const (
 	Restart  Kind = "restart"
 	Recovery Kind = "recovery" // PostgreSQL cannot tell a crash from a restored snapshot
 	Failover Kind = "failover"
-	Restore  Kind = "restore"
+	Switch   Kind = "switch"  // another server or timeline: maintenance and most restores look the same
+	Restore  Kind = "restore" // a recovery that stopped before a commit; 0.7.0 also records a Switch so
 )
 
 var causes = map[Kind]string{
@@ -24,7 +25,8 @@ var causes = map[Kind]string{
 	Restart:  "restarted",
 	Recovery: "recovered from a crash or a snapshot",
 	Failover: "failed over",
-	Restore:  "was restored or copied",
+	Switch:   "was moved, upgraded, promoted or restored",
+	Restore:  "was restored",
 }
 
 // Event is the start of an epoch. Its JSON names are the columns of the tables of epochs.
@@ -32,15 +34,16 @@ type Event struct {
 	Kind        Kind      `json:"kind"`
 	BeganAt     time.Time `json:"began_at"`
 	LastWriteAt time.Time `json:"last_write_at,omitzero"` // the last one known to have survived
-	LostUntil   time.Time `json:"lost_until,omitzero"`    // when a message was stored that is known to be lost
+	LostUntil   time.Time `json:"lost_until,omitzero"`    // the time of a write that is known to be lost
 	ReportID    uuid.UUID `json:"report_id,omitzero"`     // set in a cell until the event is in the audit log
+	Confirmed   bool      `json:"confirmed,omitzero"`     // the operator says that writes are undone; only the audit log stores this
 }
 
 // Lost reports whether commits are known to be lost.
 func (e Event) Lost() bool { return !e.LostUntil.IsZero() }
 
-// WentBack reports whether the event concerns tenants.
-func (e Event) WentBack() bool { return e.Lost() || e.Kind == Restore }
+// WentBack reports whether writes are known to be undone, which concerns tenants.
+func (e Event) WentBack() bool { return e.Lost() || e.Confirmed || e.Kind == Restore }
 
 // Notable reports whether the event concerns operators.
 func (e Event) Notable() bool { return e.Lost() || e.Kind != First && e.Kind != Restart }
@@ -55,7 +58,7 @@ func (e Event) String() string {
 	switch {
 	case e.Lost():
 		return text + "; later commits were lost, at least until " + at(e.LostUntil)
-	case e.Kind == Restore:
+	case e.WentBack():
 		return text
 	}
 	return text + "; no loss is known"

@@ -89,8 +89,19 @@ func IDOf(text string) string {
 	return id
 }
 
-// Header carries the Verdict in a broker's response to a /livez request with a token.
+// Header carries the Reason in a /livez request with a token, and the Verdict in the broker's response.
 const Header = "X-Queengate-Lineage"
+
+// Reason says why a lineage is announced. Brokers of 0.7.0 ignore it.
+type Reason string
+
+// Reasons.
+const (
+	Running  Reason = ""
+	Starting Reason = "starting"  // the gateway waits for the verdict, which may be Moved
+	ReadOnly Reason = "read-only" // the gateway's database answers, but refuses heartbeats
+	TakeOver Reason = "take-over" // the operator says that this database replaces the one that the cell serves
+)
 
 // Verdict is a broker's decision on a lineage.
 type Verdict string
@@ -99,6 +110,7 @@ type Verdict string
 const (
 	Unknown  Verdict = ""         // the broker is unreachable, too old or without its database
 	Accepted Verdict = "accepted" // the cell serves this control database
+	Moved    Verdict = "moved"    // Accepted, and it has the last heartbeat of the database that running gateways used before
 	Waiting  Verdict = "waiting"  // it will, if the gateways of the one that it serves stay silent
 	Refused  Verdict = "refused"  // it serves another, whose gateways are running
 	Copy     Verdict = "copy"     // Refused, and this database is an older state of that one

@@ -71,6 +71,9 @@ func NoteWitness(conn *pgx.Conn, w Witness) {
 	}
 }
 
+// Witness returns the newest segment that the pool has seen in the current incarnation, or the zero value.
+func (w *Watch) Witness() Witness { return w.fence.witness.get() }
+
 func (n *newestWitness) get() Witness {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -46,7 +46,7 @@ type fence struct {
 
 	mu           sync.Mutex // guards below
 	incarnations map[identity]Life
-	admitted     map[Life]bool
+	admitted     map[admitted]bool
 	newest       map[string]uint32 // the highest timeline seen, by system
 	unsaved      bool              // newest has not been saved to the file yet
 	links        map[*session]link
@@ -61,7 +61,7 @@ type link struct {
 func newFence(c *Config) (*fence, error) {
 	f := &fence{
 		admit: c.Admit, timelines: timelineFile(c.TimelineFile), log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		incarnations: map[identity]Life{}, admitted: map[Life]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
+		incarnations: map[identity]Life{}, admitted: map[admitted]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
 	}
 	var err error
 	f.newest, err = f.timelines.load()
@@ -79,6 +79,9 @@ func (f *fence) install(pc *pgxpool.Config) {
 			if err := validateConnect(ctx, c); err != nil {
 				if reportsReadOnly(c) { // target_session_attrs=read-write
 					f.noteFault(dbfault.ReadOnly)
+					if c.ParameterStatus("in_hot_standby") != "on" {
+						return errReadOnly
+					}
 				}
 				return explainQueued(err)
 			}
@@ -151,7 +154,7 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 		f.noteFault(dbfault.ReadOnly)
 		return errReadOnly
 	}
-	if err := f.admitOnce(ctx, c, id, life); err != nil {
+	if err := f.admitOnce(ctx, c, id, admitted{life, readOnly}); err != nil {
 		return err
 	}
 	if _, err := c.Exec(ctx, f.settings).ReadAll(); err != nil {
@@ -208,15 +211,22 @@ func (f *fence) closeReplacedLocked(id identity) {
 	}
 }
 
+// admitted is an incarnation that Admit has accepted. A read-only one is admitted again when it becomes writable, so that Admit
+// can record its epoch.
+type admitted struct {
+	life     Life
+	readOnly bool
+}
+
 // admitOnce calls Admit for an incarnation that it has not accepted yet.
-func (f *fence) admitOnce(ctx context.Context, c *pgconn.PgConn, id identity, life Life) error {
+func (f *fence) admitOnce(ctx context.Context, c *pgconn.PgConn, id identity, key admitted) error {
 	if f.admit == nil {
 		return nil
 	}
 	f.admission.Lock()
 	defer f.admission.Unlock()
 	f.mu.Lock()
-	done := f.admitted[life]
+	done := f.admitted[key]
 	f.mu.Unlock()
 	if done {
 		return nil
@@ -225,10 +235,10 @@ func (f *fence) admitOnce(ctx context.Context, c *pgconn.PgConn, id identity, li
 	if err := f.admitWithinLimit(ctx, c); err != nil {
 		return err
 	}
-	f.witness.reset(life)
+	f.witness.reset(key.life)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.admitted[life] = true
+	f.admitted[key] = true
 	return nil
 }
 

@@ -66,7 +66,7 @@ type Config struct {
 	// primary. If it is empty, timelines are kept only in memory.
 	TimelineFile string
 	// Admit checks each incarnation of the database once, before its first session is used. An error refuses the session,
-	// and the next session calls Admit again.
+	// and the next session calls Admit again. Read-only and writable sessions are checked separately.
 	Admit func(context.Context, *pgconn.PgConn) error
 	// Watch, if set, monitors the pool's database on one session beyond MaxConn. A watched pool is for writing: it treats a
 	// read-only database, or one whose synchronous standby is stalled, as unavailable.

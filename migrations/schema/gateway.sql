@@ -302,7 +302,10 @@ CREATE TABLE queengate.epochs (
     kind text NOT NULL,
     began_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
     last_write_at timestamp with time zone,
-    PRIMARY KEY (id)
+    lost_until timestamp with time zone,
+    postponement text,
+    PRIMARY KEY (id),
+    CHECK (postponement = ANY (ARRAY['pending'::text, 'done'::text]))
 );
 
 CREATE TABLE queengate.expiry_checks (

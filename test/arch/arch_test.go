@@ -61,7 +61,7 @@ var mayImport = map[string][]string{
 	"quota/internal/decide":    {"quota/internal/limit"},
 	"quota/internal/waitlist":  {"quota/internal/limit"},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule", "internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire"},
+	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule", "internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/epoch", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire"},
 	"proxy/internal/capacity":  {"plans", "wire", "internal/controlplane/demand", "internal/fair"},
 	"proxy/internal/edge":      {"wire", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},

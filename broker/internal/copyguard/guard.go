@@ -53,6 +53,7 @@ type Guard struct {
 
 	mu             sync.Mutex // guards all below
 	record         record
+	progress       progress
 	local          string    // the incarnation of the cell's database
 	heard          time.Time // when the owner's gateways last announced themselves to this broker
 	heardElsewhere time.Time // to any broker, as of the last sync
@@ -80,7 +81,7 @@ func (g *Guard) Check(claim string, push bool) error {
 	if owner, _ := g.owner.Load().(string); claim == "" || g.deps.InTx == nil || lineage.IDOf(claim) == owner {
 		return nil
 	}
-	switch verdict := g.await(claim, holdTime); {
+	switch verdict := g.await(claim, lineage.Running, holdTime); {
 	case verdict == lineage.Accepted, verdict == lineage.Unknown && push && g.owner.Load() == nil:
 		return nil
 	case verdict == lineage.Unknown:
@@ -90,20 +91,20 @@ func (g *Guard) Check(claim string, push bool) error {
 }
 
 // Announce records that a gateway or command with this lineage is running.
-func (g *Guard) Announce(claim string) lineage.Verdict {
+func (g *Guard) Announce(claim string, reason lineage.Reason) lineage.Verdict {
 	if claim == "" || g.deps.InTx == nil {
 		return lineage.Unknown
 	}
-	return g.await(claim, announceHold)
+	return g.await(claim, reason, announceHold)
 }
 
-func (g *Guard) await(claim string, limit time.Duration) lineage.Verdict {
+func (g *Guard) await(claim string, reason lineage.Reason, limit time.Duration) lineage.Verdict {
 	l := lineage.Parse(claim)
 	if l == nil {
 		return lineage.Refused
 	}
 	for began := time.Now(); ; time.Sleep(holdStep) {
-		verdict, pending := g.decide(l)
+		verdict, pending := g.decide(l, reason)
 		if pending && time.Since(began) < limit {
 			continue
 		}
@@ -115,7 +116,7 @@ func (g *Guard) await(claim string, limit time.Duration) lineage.Verdict {
 }
 
 // decide returns the verdict on l, and whether it is likely to change within holdTime.
-func (g *Guard) decide(l lineage.Lineage) (_ lineage.Verdict, pending bool) {
+func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verdict, pending bool) {
 	lost := g.deps.DatabaseLost()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,7 +126,7 @@ func (g *Guard) decide(l lineage.Lineage) (_ lineage.Verdict, pending bool) {
 		return lineage.Unknown, !lost
 	}
 	if g.admit(l, 0, now) {
-		return lineage.Accepted, false
+		return g.accept(l, reason, now), false
 	}
 
 	maps.DeleteFunc(g.candidates, func(_ string, c *candidate) bool { return now.Sub(c.last) > maxGap })
@@ -144,11 +145,23 @@ func (g *Guard) decide(l lineage.Lineage) (_ lineage.Verdict, pending bool) {
 	if lost { // other brokers may hear the owner
 		silence = min(silence, restartSilence)
 	}
+	g.progress.observe(g.record.Owner, now)
+	complete, ownerRuns := g.record.complete(l), now.Sub(g.heard) < restartSilence
+	moving := reason == lineage.TakeOver || complete && g.progress.readOnly
+	if moving && now.Sub(g.progress.since) >= moveStall {
+		g.deps.Log.Warn("serving a moved control database", "incarnation", l.ID(), "previous", g.record.Owner.ID(), "has_last_heartbeat", complete)
+		// Without word from the owner's gateways, the record may have been restored together with l.
+		g.record.moveTo(l, complete && (ownerRuns || g.progress.readOnly), now)
+		g.record.Move.Confirmed = l.ID() == g.local
+		g.owner.Store(l.ID())
+		g.requestSync()
+	} else if moving {
+		return lineage.Waiting, true
+	}
 	if g.admit(l, silence, now) {
-		return lineage.Accepted, false
+		return g.accept(l, reason, now), false
 	}
 
-	complete, ownerRuns := g.record.complete(l), now.Sub(g.heard) < restartSilence
 	switch {
 	case unread && !lost, complete && g.heard.Sub(c.first) < holdTime:
 		return lineage.Waiting, true
@@ -168,10 +181,32 @@ func (g *Guard) decide(l lineage.Lineage) (_ lineage.Verdict, pending bool) {
 	return lineage.Refused, false
 }
 
+// accept notes the reason of an admitted lineage, and returns its verdict. mu is held.
+func (g *Guard) accept(l lineage.Lineage, reason lineage.Reason, now time.Time) lineage.Verdict {
+	g.progress.observe(g.record.Owner, now)
+	switch m := &g.record.Move; {
+	case l.ID() != g.record.Owner.ID():
+		if reason == lineage.TakeOver { // it is served, but the command must not report that it owns the cell
+			return lineage.Waiting
+		}
+	case reason == lineage.ReadOnly:
+		g.progress.readOnly = true
+	case reason == lineage.TakeOver:
+		m.Confirmed, g.record.ReturnBy = true, time.Time{}
+		g.requestSync()
+	case reason == lineage.Starting && m.Lossless == l.ID() && now.Before(m.Until):
+		return lineage.Moved
+	}
+	return lineage.Accepted
+}
+
 // admit applies record.admit. mu is held.
 func (g *Guard) admit(l lineage.Lineage, silence time.Duration, now time.Time) bool {
-	before := g.record.Owner
-	if !g.record.admit(l, g.local, silence, now) {
+	before, local := g.record.Owner, g.local
+	if g.progress.readOnly && g.record.complete(l) {
+		local = "" // decide treats it as a move, so that its gateways learn that nothing was lost
+	}
+	if !g.record.admit(l, local, silence, now) {
 		return false
 	}
 	g.heard = now

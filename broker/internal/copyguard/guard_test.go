@@ -58,10 +58,11 @@ func claim(text string) string {
 	return strings.ReplaceAll(text, "*", strconv.FormatInt(lineage.Followed, 36))
 }
 
-// ask is Announce with the work of Run.
+// ask is Announce with the work of Run. A reason follows the lineage after a space.
 func (c *testCell) ask(g *Guard, text string) (verdict lineage.Verdict) {
+	text, reason, _ := strings.Cut(text, " ")
 	for range 3 {
-		verdict, _ = g.decide(lineage.Parse(claim(text)))
+		verdict, _ = g.decide(lineage.Parse(claim(text)), lineage.Reason(reason))
 		select {
 		case <-g.wake:
 			if err := g.sync(c.Context()); err != nil && !c.down {
@@ -94,6 +95,7 @@ func (c *testCell) run(seconds int, gateways ...string) {
 func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 	t.Parallel()
 	const production, copied, waiting, recovered = "a:5=accepted", "x:9,a:2=copy", "x:9,a:2=waiting", "x:9,a:2=accepted"
+	const readOnly, moved = "a:5 read-only=accepted", "x:9,a:5=accepted"
 	pool := pgtest.New(t, migrations.Broker)
 	for name, test := range map[string]func(c *testCell){
 		"a copy is refused for as long as production runs": func(c *testCell) {
@@ -166,8 +168,70 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 			c.run(4, "x:9,a:5=accepted")
 			c.run(2, "a:6=accepted", "x:9,a:5=copy")
 		},
+		"both databases of a move are served, through restarts of everything": func(c *testCell) {
+			c.run(4, readOnly, "x:9,a:5=waiting")
+			c.run(1, readOnly, "x:9,a:5 starting=moved")
+			c.brokers[1] = c.newBroker()
+			c.run(2, production, moved)
+			c.run(2, "b:0,a:*=accepted", "b:0,a:5=accepted", moved)
+			c.run(2, "y:a,x:*,a:*=accepted", "x:9,a:*=accepted", "b:0,a:*=accepted", "y:b,x:9,a:5 starting=accepted")
+			for _, g := range c.brokers {
+				if !g.warned.IsZero() {
+					c.Error("a broker has reported a conflict")
+				}
+			}
+		},
+		"the source of a move may stop after it was read-only": func(c *testCell) {
+			c.run(1, readOnly)
+			c.run(10, production)
+			c.run(1, "x:9,a:6 starting=moved", "a:6=accepted", "x:9,a:6=accepted")
+		},
+		"an older copy gains nothing from a read-only original, or from its move": func(c *testCell) {
+			c.run(60, readOnly, copied)
+			c.run(1, "y:9,a:5=accepted")
+			c.run(60, readOnly, copied)
+		},
+		"an outage is no move, even after an earlier read-only period": func(c *testCell) {
+			c.run(10, readOnly)
+			c.run(60, "a:6=accepted", "x:9,a:6 read-only=copy")
+		},
+		"a source that becomes writable returns, even after hours": func(c *testCell) {
+			c.run(6, readOnly, moved)
+			for range 4 {
+				c.advance(rivalReturn / 2)
+				c.run(1, readOnly, moved)
+			}
+			c.run(2, "b:a,a:*=accepted", "x:b,a:5=copy")
+		},
+		"but not once its gateways have been gone for an hour": func(c *testCell) {
+			c.run(6, readOnly, moved)
+			c.advance(rivalReturn)
+			c.run(2, moved, "a:a=refused", "a:5=copy")
+		},
+		"the operator confirms a move, and the source cannot return": func(c *testCell) {
+			c.run(10, production, copied)
+			c.run(1, "x:9,a:2 take-over=accepted")
+			c.brokers[1] = c.newBroker()
+			c.run(2, production, "x:9,a:2 starting=accepted", "a:5 take-over=waiting")
+			c.run(2, recovered, "b:a,a:*=refused", "a:5=refused")
+		},
+		"the operator cannot take over from a writable original": func(c *testCell) {
+			for heartbeat := 10; heartbeat < 20; heartbeat++ {
+				c.run(3, fmt.Sprintf("a:%d=accepted", heartbeat), "x:9,a:5 take-over=waiting")
+			}
+		},
+		"a restored record does not show that a move lost nothing": func(c *testCell) {
+			c.brokers = []*Guard{c.newBroker()}
+			c.run(6, "x:9,a:5 take-over=accepted")
+			c.run(1, "x:9,a:5 starting=accepted")
+		},
 		"the cell's own database does not wait": func(c *testCell) {
 			c.run(1, fmt.Sprintf("%s:0,a:2=accepted", c.brokers[0].local))
+		},
+		"one database with both schemas moves": func(c *testCell) {
+			c.run(6, readOnly)
+			c.run(1, c.brokers[0].local+":9,a:5 starting=moved", readOnly)
+			c.run(2, c.brokers[0].local+":9,a:5=accepted", "a:a=refused")
 		},
 		"a broker that has never read the record accepts only pushes": func(c *testCell) {
 			c.down = true

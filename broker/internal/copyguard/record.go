@@ -28,6 +28,7 @@ type record struct {
 	// A database with the heartbeat Displaced gets the cell back until ReturnBy.
 	Displaced lineage.Incarnation `json:"displaced,omitzero"`
 	ReturnBy  time.Time           `json:"return_by,omitzero"`
+	Move      move                `json:"move,omitzero"`
 }
 
 // admit reports whether the cell serves l, and makes it the owner if it has become that. local is the incarnation of the cell's
@@ -38,6 +39,8 @@ func (r *record) admit(l lineage.Lineage, local string, silence time.Duration, n
 	switch {
 	case l.ID() == owner:
 		r.Owner = r.Owner.Merge(l)
+	case r.isSource(l, now):
+		return r.admitSource(l, now)
 	case now.Before(r.ReturnBy) && l.Heartbeat(r.Displaced.ID) >= r.Displaced.Heartbeat:
 		r.ReturnBy = time.Time{}
 		r.replaceOwner(l, nil)
@@ -52,7 +55,7 @@ func (r *record) admit(l lineage.Lineage, local string, silence time.Duration, n
 	}
 	for _, in := range l {
 		if followed(in.ID) {
-			r.addFormer(in.ID)
+			r.Former = withID(r.Former, in.ID)
 		}
 	}
 	return true
@@ -71,9 +74,9 @@ func (r *record) takeOver(l lineage.Lineage, certain bool, now time.Time) {
 		r.ReturnBy = now.Add(restoreSilence)
 	}
 	if r.complete(l) {
-		r.addFormer(old.ID)
-		r.replaceOwner(l, r.Former)
+		r.replaceOwner(l, withID(r.Former, old.ID))
 	} else {
+		r.Move = move{}
 		r.replaceOwner(l, nil)
 	}
 }
@@ -85,10 +88,12 @@ func (r *record) replaceOwner(l lineage.Lineage, former []string) {
 	}
 }
 
-func (r *record) addFormer(id string) {
-	if !slices.Contains(r.Former, id) {
-		r.Former = append([]string{id}, r.Former[:min(len(r.Former), maxFormer-1)]...)
+// withID returns ids with id, and drops the oldest beyond maxFormer.
+func withID(ids []string, id string) []string {
+	if slices.Contains(ids, id) {
+		return ids
 	}
+	return append([]string{id}, ids[:min(len(ids), maxFormer-1)]...)
 }
 
 // complete reports whether l has the owner's last heartbeat, as after a restart or a failover without loss.
@@ -108,6 +113,7 @@ func (r *record) merge(stored record) {
 	switch {
 	case stored.Owner.ID() == r.Owner.ID():
 		r.Term, r.Owner = max(r.Term, stored.Term), r.Owner.Merge(stored.Owner)
+		r.Move.merge(stored.Move)
 		if r.Rival == "" {
 			r.Rival = stored.Rival
 		}

@@ -39,6 +39,7 @@ func TestAPostponedDeletionIsAnnouncedOnce(t *testing.T) {
 			// The deletion is no longer overdue. Only a restore, which may have lost its undo, postpones it again.
 			begin := func(kind, sinceLastWrite string) {
 				s.query("SELECT (queengate.begin_epoch($1::text || $2::text, $1, now() - $2::interval)).kind", kind, sinceLastWrite)
+				s.query("SELECT queengate.start_due_deletions()")
 			}
 			for kind, gap := range map[string]string{"first": "1 day", "restart": "1 day", "failover": "1 hour", "recovery": "10 s"} {
 				begin(kind, gap)

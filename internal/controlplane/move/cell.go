@@ -59,7 +59,7 @@ func (m *Mover) openCell(ctx context.Context, slug string, tenant uuid.UUID) (*c
 	}
 	if m.Lineage != nil {
 		c.Lineage = m.Lineage
-	} else if err := presence.Introduce(ctx, m.Pool, c); err != nil {
+	} else if err := presence.Introduce(ctx, m.Pool, c, false); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("cell %s: %w", slug, err)
 	}

@@ -45,6 +45,8 @@ type Options struct {
 	Brokers  map[string][]string // addresses by cell, instead of those in the control database
 	File     string              // keeps the lineage for a start without the control database; optional
 
+	HeartbeatFile string // keeps the last heartbeat while the gateway is stopped; optional
+
 	InProcess map[string]func() (net.Conn, error) // see cellclient.Cell.DialInProcess
 }
 
@@ -84,6 +86,7 @@ func (a *Announcer) Run(ctx context.Context) error {
 	if saved, err := os.ReadFile(a.opts.File); err == nil && lineage.Parse(string(saved)) != nil {
 		a.opts.Tracker.claim.CompareAndSwap(nil, new(string(saved)))
 	}
+	a.loadHeartbeat()
 	var heartbeats sync.WaitGroup
 	defer heartbeats.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -91,46 +94,56 @@ func (a *Announcer) Run(ctx context.Context) error {
 	heartbeats.Go(func() { a.writeHeartbeats(ctx) })
 	defer a.closeCellsExcept(nil)
 
-	a.awaitCells(ctx)
+	moved := a.awaitCells(ctx)
+	if ctx.Err() != nil {
+		return nil
+	}
+	if err := a.settleAtStart(ctx, moved); err != nil {
+		a.opts.Log.Warn("cannot check the control database for lost writes; scheduled deletions may be postponed", "err", err)
+	}
+	a.obstacle.Store(nil)
+	close(a.ready)
+
 	refusals := 0
 	for range wait.Every(ctx, announceInterval) {
-		if got := a.round(ctx); !got.refused() || got[lineage.Accepted] != "" {
+		if got := a.round(ctx, lineage.Running); !got.refused() || got[lineage.Accepted] != "" {
 			refusals = 0
 		} else if refusals++; refusals == refusalsToStop {
 			return got.refusal()
 		}
 	}
+	heartbeats.Wait()
+	a.saveHeartbeat(ctx)
 	return nil
 }
 
-// awaitCells closes a.ready when the gateway may start. An unreachable cell does not delay that, unless it has refused the
-// database within refusalMemory: a restart of production's broker must not release the copy.
-func (a *Announcer) awaitCells(ctx context.Context) {
+// awaitCells returns when the gateway may start or ctx ends, and reports whether a cell has said lineage.Moved. An unreachable cell
+// causes no delay, unless it has refused the database within refusalMemory: a restart of production's broker must not release the copy.
+func (a *Announcer) awaitCells(ctx context.Context) (moved bool) {
 	var refusedBy string
 	var refusedAt time.Time
 	for now := range wait.NowAndEvery(ctx, announceInterval) {
 		var obstacle error
-		switch got := a.round(ctx); {
+		switch got := a.round(ctx, lineage.Starting); {
 		case ctx.Err() != nil:
-			return
+			return false
 		case got[lineage.Copy] != "", got.refused() && got[lineage.Accepted] == "":
 			refusedBy, refusedAt, obstacle = got.refusingCell(), now, got.refusal()
 		case got[lineage.Waiting] != "":
 			obstacle = fmt.Errorf("cell %s: %w", got[lineage.Waiting], errWaiting)
-		case now.Sub(refusedAt) < refusalMemory && a.cells[refusedBy] != nil && announce(ctx, a.cells[refusedBy].Cell)[lineage.Accepted] == "":
+		case now.Sub(refusedAt) < refusalMemory && a.cells[refusedBy] != nil && announce(ctx, lineage.Running, a.cells[refusedBy].Cell)[lineage.Accepted] == "":
 			continue
 		default:
-			a.obstacle.Store(nil)
-			close(a.ready)
-			return
+			return got[lineage.Moved] != ""
 		}
 		if last := a.obstacle.Swap(&obstacle); last == nil || !errors.Is(*last, errors.Unwrap(obstacle)) {
 			a.opts.Log.Warn("the gateway cannot start yet", "incarnation", lineage.IDOf(a.opts.Tracker.Claim()), "err", obstacle)
 		}
 	}
+	return false
 }
 
-var errWaiting = errors.New("the control database was restarted or restored; waiting until the gateways that used it before have been silent for up to a minute")
+var errWaiting = errors.New("the control database was restarted, moved or restored; waiting up to a minute to be sure that no gateway writes to the previous one")
 
 func (a *Announcer) writeHeartbeats(ctx context.Context) {
 	saved := ""
@@ -150,7 +163,7 @@ func (a *Announcer) writeHeartbeats(ctx context.Context) {
 }
 
 // round announces to all cells that are not dead. If the control-plane cache has expired, it uses those that it knew.
-func (a *Announcer) round(ctx context.Context) verdicts {
+func (a *Announcer) round(ctx context.Context, reason lineage.Reason) verdicts {
 	if listed := a.opts.Snapshot().Cells(); len(listed) > 0 {
 		var live []string
 		var resolving sync.WaitGroup
@@ -174,7 +187,10 @@ func (a *Announcer) round(ctx context.Context) verdicts {
 			cells = append(cells, open.Cell)
 		}
 	}
-	return announce(ctx, cells...)
+	if a.opts.Tracker.readOnly.Load() {
+		reason = lineage.ReadOnly
+	}
+	return announce(ctx, reason, cells...)
 }
 
 // resolve keeps the known brokers if DNS fails, which the gateway's broker pools report.
@@ -213,7 +229,7 @@ func (v verdicts) refused() bool        { return v.refusingCell() != "" }
 func (v verdicts) refusal() error       { return fmt.Errorf("cell %s: %w", v.refusingCell(), errRefused) }
 
 // announce asks all brokers of the cells at once.
-func announce(ctx context.Context, cells ...*cellclient.Cell) verdicts {
+func announce(ctx context.Context, reason lineage.Reason, cells ...*cellclient.Cell) verdicts {
 	ctx, cancel := context.WithTimeout(ctx, announceInterval)
 	defer cancel()
 	got := verdicts{}
@@ -222,10 +238,12 @@ func announce(ctx context.Context, cells ...*cellclient.Cell) verdicts {
 	for _, c := range cells {
 		for _, b := range c.Brokers {
 			asking.Go(func() {
-				verdict := b.Announce(ctx)
+				verdict := b.Announce(ctx, reason)
 				mu.Lock()
 				defer mu.Unlock()
-				got[verdict] = c.Slug
+				if got[verdict] = c.Slug; verdict == lineage.Moved {
+					got[lineage.Accepted] = c.Slug
+				}
 			})
 		}
 	}

@@ -13,14 +13,23 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
-// takeoverTimeout exceeds the time for which a cell waits for silent gateways.
-const takeoverTimeout = time.Minute
+const (
+	// silenceTimeout exceeds the time for which a cell waits for silent gateways.
+	silenceTimeout = time.Minute
+	// stallTimeout exceeds the time for which it waits for a heartbeat to stand still.
+	stallTimeout = 15 * time.Second
+)
 
-var errRefused = errors.New(lineage.Refusal)
+var (
+	errRefused = errors.New(lineage.Refusal + "; if the control database has moved here, run `queengate reconcile --take-over`")
+	errInUse   = errors.New("cannot take the cell over: make the control database that it serves read-only, or stop that database's gateways; " +
+		"brokers must be of 0.8.0 or newer")
+)
 
 // Introduce makes a command's calls to a cell carry the lineage of its control database. It waits while the cell does, and
-// fails if any broker refuses, because a broker of an older release would accept the calls.
-func Introduce(ctx context.Context, control *pgxpool.Pool, cell *cellclient.Cell) error {
+// fails if any broker refuses, because a broker of an older release would accept the calls. With takeOver, the cell switches
+// to this database unless gateways still write to the one that it serves.
+func Introduce(ctx context.Context, control *pgxpool.Pool, cell *cellclient.Cell, takeOver bool) error {
 	conn, err := pg.Wrap(control).Acquire(ctx)
 	if err != nil {
 		return err
@@ -31,11 +40,14 @@ func Introduce(ctx context.Context, control *pgxpool.Pool, cell *cellclient.Cell
 		return err
 	}
 	cell.Lineage = found.String
-	giveUp := time.Now().Add(takeoverTimeout)
+	reason, giveUp, failure := lineage.Running, time.Now().Add(silenceTimeout), errRefused
+	if takeOver {
+		reason, giveUp, failure = lineage.TakeOver, time.Now().Add(stallTimeout), errInUse
+	}
 	for now := range wait.NowAndEvery(ctx, announceInterval) {
-		switch got := announce(ctx, cell); {
+		switch got := announce(ctx, reason, cell); {
 		case got.refused(), now.After(giveUp):
-			return errRefused
+			return failure
 		case got[lineage.Waiting] == "":
 			return nil
 		}

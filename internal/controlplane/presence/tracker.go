@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/lineage"
 	"github.com/queengate/queengate/internal/pg"
 )
@@ -29,10 +30,13 @@ ON CONFLICT (incarnation) DO UPDATE SET heartbeat = greatest(h.heartbeat + 1, ex
 
 // Tracker follows the lineage of a process's control database. The zero value is ready, and safe for concurrent use.
 type Tracker struct {
-	claim atomic.Pointer[string]
+	claim    atomic.Pointer[string]
+	readOnly atomic.Bool // that is why the last heartbeat failed
 
 	mu      sync.Mutex
 	current lineage.Lineage // nil until the database has been reached
+	// The gateway's last heartbeat, and its last one in an incarnation before that.
+	written, earlier ownHeartbeat
 }
 
 // Claim returns the lineage for tokens, or "" if none is known. It changes only with the incarnation, so tokens can be cached.
@@ -57,6 +61,9 @@ func (t *Tracker) latest() string {
 func (t *Tracker) Admit(ctx context.Context, conn *pgconn.PgConn) error {
 	found, err := read(ctx, conn)
 	if err != nil {
+		return err
+	}
+	if err := t.checkForLoss(ctx, conn, found); err != nil {
 		return err
 	}
 	t.mu.Lock()
@@ -96,7 +103,8 @@ func read(ctx context.Context, conn *pgconn.PgConn) (lineage.Lineage, error) {
 }
 
 // heartbeat writes a heartbeat, which every earlier copy of the database then lacks.
-func (t *Tracker) heartbeat(ctx context.Context, pool *pgxpool.Pool) error {
+func (t *Tracker) heartbeat(ctx context.Context, pool *pgxpool.Pool) (err error) {
+	defer func() { t.readOnly.Store(pg.FaultOf(err) == dbfault.ReadOnly) }()
 	conn, err := pg.Wrap(pool).Acquire(ctx)
 	if err != nil {
 		return err
@@ -112,5 +120,9 @@ func (t *Tracker) heartbeat(ctx context.Context, pool *pgxpool.Pool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.current = t.current.Merge(lineage.Lineage{in})
+	if in.ID != t.written.ID {
+		t.earlier = t.written
+	}
+	t.written = ownHeartbeat{Incarnation: in}
 	return nil
 }

@@ -29,6 +29,9 @@ type Reconciler struct {
 	Key     ed25519.PrivateKey
 	Brokers map[string][]string // addresses by cell, instead of those in the control database
 
+	// TakeOver makes each cell switch to this control database before it is compared.
+	TakeOver bool
+
 	opened   []*cellclient.Cell
 	compared []*cell
 }
@@ -130,7 +133,7 @@ func (r *Reconciler) read(ctx context.Context, slug, baseURL string) (*cell, err
 		return nil, err
 	}
 	r.opened = append(r.opened, brokers)
-	if err := presence.Introduce(ctx, r.Control, brokers); err != nil {
+	if err := presence.Introduce(ctx, r.Control, brokers, r.TakeOver); err != nil {
 		return nil, err
 	}
 	return readCell(ctx, brokers)

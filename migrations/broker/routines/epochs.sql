@@ -47,16 +47,17 @@ BEGIN
     LOCK queen.epochs IN SHARE ROW EXCLUSIVE MODE;
     SELECT * INTO e FROM queen.epochs ORDER BY id DESC LIMIT 1;
     IF e.incarnation IS DISTINCT FROM p_incarnation THEN
+        -- A row of log_writes without partitions is no write: a migration after the restore may have added it.
         INSERT INTO queen.epochs (id, incarnation, kind, began_at, last_write_at, report_id)
         VALUES (queen.next_epoch(), p_incarnation, p_kind, clock_timestamp(),
-                coalesce(p_replayed, greatest((SELECT written_at FROM queen.heartbeat), (SELECT max(written_at) FROM queen.log_writes))),
+                coalesce(p_replayed, greatest((SELECT written_at FROM queen.heartbeat), (SELECT max(written_at) FROM queen.log_writes WHERE partitions <> '{}'))),
                 CASE WHEN p_kind NOT IN ('first', 'restart') THEN gen_random_uuid() END)
         RETURNING * INTO e;
         DELETE FROM queen.epochs WHERE id <= (SELECT id FROM queen.epochs ORDER BY id DESC OFFSET 1000 LIMIT 1);
         -- The sum is for a sequence that an import has raised above the clock. The second allows for versions that are drawn meanwhile.
         PERFORM setval('queen.kv_version', greatest(queen.epoch_clock(),
                     last_value + (extract(epoch FROM greatest(e.began_at - e.last_write_at, '1 second')) * 1e6)::bigint)) FROM queen.kv_version;
-        v_rejoin := p_seen IS NULL AND (p_kind = 'restore' OR p_kind <> 'first' AND e.began_at - e.last_write_at > longest_session);
+        v_rejoin := p_seen IS NULL AND (p_kind IN ('restore', 'switch') OR p_kind <> 'first' AND e.began_at - e.last_write_at > longest_session);
     END IF;
     -- The log of writes has a partition at most once a second.
     IF (p_seen <= e.lost_until) IS NOT TRUE AND queen.segment_lost(p_partition, p_base, p_seen, coalesce(p_replayed, e.last_write_at + '1 second')) THEN

@@ -22,15 +22,56 @@ BEGIN
     IF p_kind NOT IN ('first', 'restart') THEN
         PERFORM queengate.audit(NULL, NULL, 'database_replaced', 'control database', jsonb_build_object('kind', p_kind, 'last_write_at', e.last_write_at));
     END IF;
-    -- A restored disk snapshot looks like a crash that lasted since the snapshot.
-    IF p_kind = 'restore' OR p_kind = 'recovery' AND e.last_write_at < e.began_at - interval '5 minutes' THEN
-        PERFORM queengate.postpone_all_deletions(true);
-    -- The copy of a stopped server looks like downtime, and the backup of a release without epochs like gateways that died.
-    ELSIF e.began_at - (CASE p_kind WHEN 'restart' THEN e.last_write_at WHEN 'first' THEN (SELECT max(seen_at) FROM queengate.running_gateways) END)
-          > interval '5 minutes' THEN
-        PERFORM queengate.postpone_all_deletions(false);
+    -- A restored disk snapshot looks like a crash that lasted since the snapshot, the copy of a stopped server like downtime, and the
+    -- backup of a release without epochs like gateways that died.
+    IF p_kind IN ('restore', 'switch') OR e.began_at - interval '5 minutes' > (CASE WHEN p_kind IN ('recovery', 'restart') THEN e.last_write_at
+            WHEN p_kind = 'first' THEN (SELECT max(seen_at) FROM queengate.running_gateways) END) THEN
+        UPDATE queengate.epochs SET postponement = 'pending' WHERE id = e.id;
+    END IF;
+    IF p_kind = 'restore' THEN
+        PERFORM queengate.postpone_after_epochs();
     END IF;
     RETURN e;
+END
+$$;
+
+-- settle_epoch records whether the current epoch has a gateway's last heartbeat of an earlier one. p_lost is the time of that heartbeat
+-- if it is missing. A gateway that was stopped can clear only a switch, because a disk snapshot restores its data folder too.
+CREATE OR REPLACE FUNCTION queengate.settle_epoch(p_lost timestamptz, p_kept_running boolean) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET timezone = 'UTC'
+AS $$
+DECLARE
+    e queengate.epochs;
+BEGIN
+    LOCK queengate.epochs IN SHARE ROW EXCLUSIVE MODE;
+    SELECT * INTO e FROM queengate.epochs ORDER BY id DESC LIMIT 1;
+    IF p_lost IS NULL AND e.postponement = 'pending' AND (p_kept_running OR e.kind = 'switch') THEN
+        UPDATE queengate.epochs SET postponement = NULL WHERE id = e.id;
+    ELSIF p_lost < e.began_at AND e.lost_until IS NULL AND e.kind NOT IN ('first', 'restore') THEN
+        UPDATE queengate.epochs SET lost_until = p_lost, postponement = coalesce(postponement, 'pending') WHERE id = e.id;
+        PERFORM queengate.audit(NULL, NULL, 'database_replaced', 'control database',
+            jsonb_build_object('kind', e.kind, 'last_write_at', e.last_write_at, 'lost_until', p_lost));
+        PERFORM queengate.postpone_after_epochs();
+    END IF;
+END
+$$;
+
+-- postpone_after_epochs postpones the scheduled deletions if an epoch may have lost an undo, and no gateway has ruled that out.
+-- Locks: only then the table, and after it lock_changes.
+CREATE OR REPLACE FUNCTION queengate.postpone_after_epochs() RETURNS void
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_again boolean;
+BEGIN
+    IF EXISTS (SELECT FROM queengate.epochs WHERE postponement = 'pending') THEN
+        LOCK queengate.epochs IN SHARE ROW EXCLUSIVE MODE;
+        WITH done AS (UPDATE queengate.epochs SET postponement = 'done' WHERE postponement = 'pending' RETURNING kind, lost_until)
+        SELECT bool_or(kind NOT IN ('first', 'restart') OR lost_until IS NOT NULL) INTO v_again FROM done;
+        PERFORM queengate.postpone_all_deletions(v_again) WHERE v_again IS NOT NULL;
+    END IF;
 END
 $$;
 
@@ -47,7 +88,11 @@ BEGIN
         RETURN false;
     END IF;
     PERFORM queengate.audit(c.tenant_id, c.id, 'data_rolled_back', c.slug, p_meta)
-    FROM queengate.clusters c WHERE p_went_back AND c.cell = p_cell AND c.created_at < p_began;
+    FROM queengate.clusters c WHERE p_went_back AND c.created_at < p_began AND p_cell = coalesce((
+        -- The cluster may have moved since. A move without attempts is an assignment, which copies no data.
+        SELECT m.source FROM queengate.moves m
+        WHERE m.broker_tenant = c.broker_tenant_uuid AND m.kind = 'move' AND m.state = 'done' AND m.attempts > 0 AND m.created_at > p_began
+        ORDER BY m.created_at LIMIT 1), c.cell);
     RETURN true;
 END
 $$;

@@ -106,8 +106,8 @@ BEGIN
     UPDATE queengate.clusters SET delete_at = c_later WHERE id = p_cluster;
     PERFORM queengate.audit(p_tenant, p_cluster, 'deletion_postponed', p_slug, jsonb_build_object('delete_at', c_later));
     v_event := v_event || jsonb_build_object('tenant_id', p_tenant, 'path', '/dashboard/organization', 'summary', format(
-        'The deletion of the %s and all its data has been postponed to %s. To keep it, an owner must undo the deletion before then. '
-        'If an owner has already done so, that change was lost in a database recovery and must be repeated',
+        'The deletion of the %s and all its data has been postponed to %s. To keep it, an owner must undo the deletion before then, '
+        'even if an owner has done so before',
         CASE WHEN p_cluster IS NULL THEN 'account' ELSE 'cluster' END, to_char(c_later, 'FMDD FMMonth YYYY "at" HH24:MI "UTC"')));
     INSERT INTO queengate.mail_queue (email, topic, user_id, cluster_id, type, data)
     SELECT u.email, 'account', u.id, r.cluster_id, 'finding.opened', v_event FROM queengate.users u JOIN (
@@ -150,6 +150,7 @@ AS $$
 DECLARE
     v_due record;
 BEGIN
+    PERFORM queengate.postpone_after_epochs();
     IF NOT EXISTS (SELECT FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting')
         AND NOT EXISTS (SELECT FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting') THEN
         RETURN; -- the usual case, which locks nothing
