@@ -156,7 +156,7 @@ func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verd
 		g.owner.Store(l.ID())
 		g.requestSync()
 	} else if moving {
-		return lineage.Waiting, true
+		return lineage.Waiting, reason == lineage.Running // a held announcement could time out, which would let its gateway start
 	}
 	if g.admit(l, silence, now) {
 		return g.accept(l, reason, now), false
