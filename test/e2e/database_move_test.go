@@ -7,15 +7,17 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-// movingFleet has one broker, a separate control database and a scheduled deletion.
+// movingFleet has one cell and a scheduled deletion.
 type movingFleet struct {
 	*stack.Stack
 	t             *testing.T
@@ -24,12 +26,12 @@ type movingFleet struct {
 	copies        int
 }
 
-func startMovingFleet(t *testing.T, gateways int) *movingFleet {
-	f := &movingFleet{t: t, server: pgtest.NewServer(t, nil), control: "control", cell: "cell"}
+func startMovingFleet(t *testing.T, servers int, cell string) *movingFleet {
+	f := &movingFleet{t: t, server: pgtest.NewServer(t, nil), control: "control", cell: cell}
 	f.server.Exec("CREATE DATABASE control")
 	f.server.Exec("CREATE DATABASE cell")
 	f.Stack = stack.Start(t, stack.Options{
-		Gateways: gateways, DSN: f.dsn(f.cell), ControlDSN: f.dsn(f.control), Env: []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"},
+		Gateways: servers, Brokers: servers, DSN: f.dsn(f.cell), ControlDSN: f.dsn(f.control), Env: []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s"},
 	})
 	f.ask(f.control, `INSERT INTO queengate.tenants (slug, name, delete_at) VALUES ('leaving', 'Leaving', now() + interval '7 days')`)
 	return f
@@ -100,7 +102,7 @@ func (f *movingFleet) wantAudited(rollbacks, postponements int) {
 // It follows docs/operations/moving-the-control-database.md.
 func TestGatewaysRestartOneByOneOntoAMovedControlDatabase(t *testing.T) {
 	t.Parallel()
-	f := startMovingFleet(t, 2)
+	f := startMovingFleet(t, 2, "cell")
 	restartGateways := func() {
 		for _, g := range f.Gateways {
 			g.Kill() // so that only the cell can rule out a loss, as for a gateway with a new data folder
@@ -128,9 +130,29 @@ func TestGatewaysRestartOneByOneOntoAMovedControlDatabase(t *testing.T) {
 	f.wantAudited(0, 1)
 }
 
+func TestServersRestartOneByOneOntoAMovedDatabaseWithBothSchemas(t *testing.T) {
+	t.Parallel()
+	f := startMovingFleet(t, 2, "control")
+	f.pushThroughEachGateway()
+	f.alter(f.control, "SET default_transaction_read_only = on")
+	f.control = f.copyOf(f.control)
+	f.cell = f.control
+	for _, s := range slices.Concat(f.Brokers, f.Gateways) {
+		f.pushThroughEachGateway()
+		s.Stop(t)
+		f.start(s)
+	}
+	consumer, popped := jsonClient("http://"+f.Gateways[0].Addr, http.DefaultClient, f.Cells[0].Key), 0
+	testkit.Eventually(t, testkit.Patience, "all ten messages", func() bool {
+		popped += len(consumer.Pop(t, "q?batch=100&autoAck=true").Messages)
+		return popped == 10
+	})
+	f.wantAudited(0, 0)
+}
+
 func TestTenantsHearOfARestoredDumpOnlyIfItLostWrites(t *testing.T) {
 	t.Parallel()
-	f := startMovingFleet(t, 1)
+	f := startMovingFleet(t, 1, "cell")
 	gateway, broker := f.Gateways[0], f.Brokers[0]
 	pushAndStop := func() {
 		f.pushThroughEachGateway()
@@ -151,6 +173,7 @@ func TestTenantsHearOfARestoredDumpOnlyIfItLostWrites(t *testing.T) {
 	f.cell = f.copyOf(f.cell)
 	f.control = f.copyOf(f.control)
 	pushAndStop()
+	f.ask(f.cell, "INSERT INTO queen.log_writes VALUES (now() + interval '1 minute', '{}')") // as the migration of an older backup does
 	f.start(broker, gateway)
 	f.wantAudited(1, 1)
 	f.reconcile(0, "later writes are undone, so repeat them")

@@ -188,6 +188,11 @@ func TestReadersLearnOfLostCommits(t *testing.T) {
 		t.Errorf("after a move: %+v", got)
 	}
 
+	// A loss that the operator confirms later reaches the clusters that the cell had then.
+	began := s.primary.Ask("SELECT to_json(date_trunc('second', min(began_at)) AT TIME ZONE 'UTC') #>> '{}' FROM queen.epochs WHERE kind = 'failover'")
+	s.command("reconcile", "--confirm-loss", "second@"+began+"Z").shows(t, 0)
+	c.operator.get("/audit?action=data_rolled_back").shows(t, 200, `"confirmed"`)
+
 	// An import can go back too.
 	file := filepath.Join(t.TempDir(), "file.qgx")
 	s.command("export", "--cluster", c.slug, "--file", file).shows(t, 0)
