@@ -40,7 +40,7 @@ require (
 	github.com/standard-webhooks/standard-webhooks/libraries v1.4.2
 	github.com/twmb/franz-go v1.22.5
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
-	github.com/valyala/fasthttp v1.78.0 // 1.79 refuses a request with two different Content-Type headers, which releases accept
+	github.com/valyala/fasthttp v1.81.0 // 1.82 and later need an untagged commit of go-brrr
 	github.com/wneessen/go-mail v0.8.1
 	github.com/zitadel/oidc/v3 v3.57.1
 	go.opentelemetry.io/otel v1.48.0

@@ -162,7 +162,7 @@ func TestAmbiguousFramingIsRefused(t *testing.T) {
 	})
 }
 
-// Releases accept this, and newer versions of fasthttp refuse it.
+// Releases accept this, and fasthttp alone refuses it.
 func TestTwoContentTypesAreAccepted(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})

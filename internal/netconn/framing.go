@@ -56,15 +56,16 @@ func FramingError(c net.Conn) *wire.Error {
 }
 
 // framing validates chunked bodies in the bytes that a server reads. fasthttp skips chunk extensions of any size and
-// content and offers no hook, so this follows the stream just enough to find them. It can only end a stream, never
-// change its meaning.
+// content and offers no hook, so this follows the stream just enough to find them. Apart from ending a stream, it
+// changes only the name of a repeated Content-Type header.
 type framing struct {
 	next       lineKind
 	partial    []byte // start of a line that continues in the next read; for headers, the server's limit bounds it
 	skip       uint64 // body bytes before the next line
 	length     uint64 // Content-Length of the current request
 	chunked    bool
-	extensions int // bytes in the current request
+	hasType    bool // the current request has had a Content-Type header
+	extensions int  // bytes in the current request
 	err        *wire.Error
 }
 
@@ -93,6 +94,9 @@ func (f *framing) scan(p []byte) int {
 		if f.next != headerLine && len(f.partial)+len(line) > maxChunkLine {
 			f.err = errChunkExtensions
 			return at
+		}
+		if f.hasType && f.next == headerLine {
+			renameContentType(f.partial, line)
 		}
 		if end < 0 {
 			f.partial = append(f.partial, line...)
@@ -139,7 +143,20 @@ func (f *framing) header(line []byte) {
 			f.length, _ = strconv.ParseUint(string(value), 10, 63) // the server refuses an invalid one
 		} else if value, ok := headerValue(line, "transfer-encoding:"); ok {
 			f.chunked = f.chunked || !bytes.EqualFold(value, []byte("identity"))
+		} else if _, ok := headerValue(line, "content-type:"); ok {
+			f.hasType = true
 		}
+	}
+}
+
+// renameContentType changes a header line that begins with Content-Type to Content-Typ_. fasthttp refuses two different values,
+// which clients send by adding to their library's default, and no handler reads the header. The server has already read
+// start, so only rest can change.
+func renameContentType(start, rest []byte) {
+	name := []byte("content-type")
+	n := len(name) - len(start)
+	if n > 0 && n <= len(rest) && bytes.EqualFold(start, name[:len(start)]) && bytes.EqualFold(rest[:n], name[len(start):]) {
+		rest[n-1] = '_'
 	}
 }
 

@@ -53,6 +53,25 @@ func TestChunkFraming(t *testing.T) {
 	}
 }
 
+func TestOnlyRepeatedContentTypesAreRenamed(t *testing.T) {
+	t.Parallel()
+	const (
+		head = "POST / HTTP/1.1\r\nContent-Type: a\r\nHost: a\r\ncontent-typ_: b\r\nContent-Typ_: c\r\n"
+		body = "Content-Type: d\r\nContent-Type: e"
+		want = head + "Content-Length: 32\r\n\r\n" + body + head + "Transfer-Encoding: chunked\r\n\r\n20\r\n" + body + "\r\n0\r\n\r\n" + head
+	)
+	for size := 1; size <= len(want); size++ {
+		var f framing
+		var got []byte
+		for read := range slices.Chunk([]byte(strings.ReplaceAll(want, "_", "e")), size) {
+			got = append(got, read[:f.scan(read)]...)
+		}
+		if string(got) != want {
+			t.Fatalf("in reads of %d: got %q", size, got)
+		}
+	}
+}
+
 // FuzzChunks checks that the result does not depend on read sizes, and that an accepted body has valid framing and
 // the same content as in net/http.
 func FuzzChunks(f *testing.F) {
