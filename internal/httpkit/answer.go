@@ -68,6 +68,7 @@ func CloseAfter(ctx *fasthttp.RequestCtx) {
 
 // HeadError turns the error with which fasthttp gave up on reading a request into a verdict. Its connection closes.
 func HeadError(err error) *wire.Error {
+	err = redactedError{err} // the access log shows the cause
 	var small *fasthttp.ErrSmallBuffer
 	var ne net.Error
 	var e *wire.Error
