@@ -278,7 +278,8 @@ func (b *Broker) Run(ctx context.Context) error {
 	served := make(chan error, len(listeners))
 	for _, ln := range listeners {
 		go func() {
-			served <- b.server.Serve(netconn.Listener{Listener: netconn.DeadlineListener{Listener: ln}})
+			retrying := netconn.RetryListener{Listener: ln, Log: b.log}
+			served <- b.server.Serve(netconn.Listener{Listener: netconn.DeadlineListener{Listener: retrying}})
 		}()
 	}
 	b.log.Info("broker is serving", "addr", ln.Addr().String(), "tenancy", b.cfg.Tenancy, "jwt", b.cfg.JWT != nil)

@@ -2,14 +2,12 @@ package edge
 
 import (
 	"crypto/tls"
-	"errors"
 	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/queengate/queengate/internal/netconn"
@@ -59,7 +57,7 @@ func (a *Acceptor) ListenPrivate(ln net.Listener) net.Listener {
 }
 
 func (a *Acceptor) wrap(ln net.Listener, private bool) net.Listener {
-	return &listener{Listener: ln, acceptor: a, private: private, close: sync.OnceValue(ln.Close)}
+	return &listener{Listener: netconn.RetryListener{Listener: ln, Log: a.log}, acceptor: a, private: private, close: sync.OnceValue(ln.Close)}
 }
 
 // Open returns the number of open connections.
@@ -92,22 +90,14 @@ type listener struct {
 // Close implements net.Listener. fasthttp and the drain may both close.
 func (l *listener) Close() error { return l.close() }
 
-// Accept implements net.Listener. It closes connections beyond a limit. It retries temporary errors, such as a lack of
-// file descriptors, on which fasthttp would stop serving.
+// Accept implements net.Listener. It closes connections beyond a limit.
 func (l *listener) Accept() (net.Conn, error) {
-	a, pause := l.acceptor, 5*time.Millisecond
+	a := l.acceptor
 	for {
 		c, err := l.Listener.Accept()
 		if err != nil {
-			if !isTemporary(err) {
-				return nil, err
-			}
-			a.log.Warn("accept a connection", "err", err, "pause_ms", pause.Milliseconds())
-			time.Sleep(pause)
-			pause = min(2*pause, time.Second)
-			continue
+			return nil, err
 		}
-		pause = 5 * time.Millisecond
 		cc := &Conn{Conn: c, acceptor: a, Client: Client{Addr: addressOf(c), Private: l.private}}
 		cc.Client.trusted, cc.Client.HTTPS = a.proxies.inspect(c)
 		if !a.limits.acquire(cc) {
@@ -118,12 +108,6 @@ func (l *listener) Accept() (net.Conn, error) {
 		cc.Client.Text, cc.input = cc.Client.Addr.String(), netconn.NewInput(c)
 		return netconn.NewConn(a.cfg.Wrap(cc)), nil
 	}
-}
-
-// isTemporary reports whether an accept error is worth a retry.
-func isTemporary(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ECONNABORTED) ||
-		errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
 }
 
 // addressOf returns the client's address, the zero value for a connection without one.
