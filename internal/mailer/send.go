@@ -35,11 +35,20 @@ type Message struct {
 	Secret bool
 }
 
-// These errors mark a permanent and a temporary failure of one address. Any other may affect all email.
+// A failure without one of these marks came after the recipient was named, and may concern that email or all.
 var (
+	// ErrServer marks a failure before the recipient was named, which therefore affects all email.
+	ErrServer = errors.New("cannot use the mail server")
+	// ErrRecipient and ErrMailboxBusy mark a permanent and a temporary failure of one address.
 	ErrRecipient   = errors.New("the recipient is refused")
 	ErrMailboxBusy = errors.New("the mailbox is temporarily unavailable")
 )
+
+// Rejected reports whether the server has refused an email permanently after learning its recipient, for whatever reason.
+func Rejected(err error) bool {
+	reply, ok := errors.AsType[*textproto.Error](err)
+	return ok && reply.Code >= 500 && !errors.Is(err, ErrServer)
+}
 
 // Send returns when the server has accepted the message, which can take minutes, or when ctx ends. The server may then still accept it.
 // publicURL is the gateway's origin.
@@ -64,7 +73,7 @@ func (c Server) Send(ctx context.Context, publicURL string, message Message) err
 	}
 	session, err := client.DialToSMTPClientWithContext(ctx)
 	if err != nil {
-		return fmt.Errorf("connect to the mail server: %w", err)
+		return fmt.Errorf("%w: connect: %w", ErrServer, err)
 	}
 	// The library's own Send has one timeout for all steps, and hides the server's reply.
 	if err = sendEnvelope(session, m); err == nil {
@@ -110,7 +119,7 @@ func sendEnvelope(session *smtp.Client, m *mail.Msg) error {
 		return err
 	}
 	if err := session.Mail(from); err != nil {
-		return fmt.Errorf("MAIL FROM: %w", err)
+		return fmt.Errorf("%w: MAIL FROM: %w", ErrServer, err)
 	}
 	if err := session.Rcpt(to[0]); err != nil {
 		return fmt.Errorf("RCPT TO: %w", markMailboxError(err))

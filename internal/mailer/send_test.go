@@ -32,7 +32,7 @@ func TestOnlyRepliesAboutTheMailboxBlameTheRecipient(t *testing.T) {
 	} {
 		server.Use(smtptest.Hooks{Recipient: func(string) error { return smtptest.Reply(tt.code, tt.text) }})
 		err := sendTo(t.Context(), server)
-		for _, mark := range []error{ErrRecipient, ErrMailboxBusy} {
+		for _, mark := range []error{ErrRecipient, ErrMailboxBusy, ErrServer} {
 			if err == nil || errors.Is(err, mark) != errors.Is(tt.want, mark) {
 				t.Errorf("%d %s: got %v, want the mark %v", tt.code, tt.text, err, tt.want)
 			}

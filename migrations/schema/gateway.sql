@@ -527,6 +527,7 @@ CREATE TABLE queengate.mail_queue (
     FOREIGN KEY (user_id) REFERENCES queengate.users(id) ON DELETE CASCADE,
     CHECK (topic = ANY (ARRAY['problems'::text, 'account'::text, 'security'::text]))
 );
+CREATE INDEX mail_queue_alerts ON queengate.mail_queue USING btree (id) WHERE (type <> ALL (ARRAY['statement.issued'::text, 'cluster.plan_changed'::text]));
 CREATE INDEX mail_queue_cluster ON queengate.mail_queue USING btree (cluster_id);
 CREATE INDEX mail_queue_mailbox ON queengate.mail_queue USING btree (email, topic, id);
 CREATE INDEX mail_queue_user ON queengate.mail_queue USING btree (user_id);
@@ -549,6 +550,7 @@ CREATE TABLE queengate.mailboxes (
     day_ends timestamp with time zone NOT NULL DEFAULT now(),
     PRIMARY KEY (email, topic)
 );
+CREATE INDEX mailboxes_retries ON queengate.mailboxes USING btree (due_at) WHERE (failures > 0);
 
 CREATE TABLE queengate.moves (
     id uuid NOT NULL DEFAULT gen_random_uuid(),

@@ -14,7 +14,6 @@ const maxRetry = 15 * time.Minute
 
 // email is a link or notification that this gateway has leased.
 type email interface {
-	queue() queue
 	message() mailer.Message
 	renew(ctx context.Context) error
 	// record ends the lease. failure is nil if the server has accepted the email.
@@ -41,19 +40,17 @@ func resultOf(err error) result {
 }
 
 // start makes one attempt in the background. The channel gets its error once that is recorded.
-func (s *Sender) start(e email) <-chan error {
+func (s *Sender) start(e email, at slot) <-chan error {
 	done := make(chan error, 1)
 	s.running.RLock()
-	s.schedule.started(e.queue())
 	go func() {
 		defer s.running.RUnlock()
-		message := e.message()
-		err := s.send(s.sending, e, message)
+		err := s.send(s.sending, e, e.message())
 		if s.sending.Err() == nil { // otherwise the lease expires
 			s.report(err)
 			s.record(s.sending, e, err)
 		}
-		s.schedule.finished(e.queue(), message.To, resultOf(err))
+		s.schedule.finished(at, err)
 		s.wake()
 		done <- err
 	}()

@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/internal/mailer"
 )
 
-// quickLinkRetries covers about an hour. An invitation lasts for days, and must not keep the sender paused for that long.
+// quickLinkRetries covers about an hour. An invitation lasts for days, and is retried less often after that.
 const quickLinkRetries = 120
 
 // Link is the email for a stored sign-up link, reset link or invitation. It is retried for as long as its token works.
@@ -45,7 +45,7 @@ func (s *Sender) SendNow(ctx context.Context, l Link) bool {
 		return false
 	}
 	select {
-	case err := <-s.start(leased):
+	case err := <-s.start(leased, slot{}):
 		return err == nil
 	case <-ctx.Done():
 		s.failures.warn("the mail server has not confirmed a link yet; it is also shown to its issuer", ctx.Err())
@@ -60,25 +60,24 @@ type leasedLink struct {
 	failures int
 }
 
-func (s *Sender) claimLink(ctx context.Context, avoid string) (email, error) {
+func (s *Sender) claimLink(ctx context.Context, r request) (_ email, at slot, _ error) {
 	l := &leasedLink{sender: s}
 	var encrypted []byte
-	err := s.db.Scan(ctx, "SELECT token_hash, email, message, due_at, failures FROM queengate.claim_link_mail($1, $2)",
-		[]any{leaseTime, avoid}, &l.TokenHash, &l.To, &encrypted, &l.until, &l.failures)
+	err := s.db.Scan(ctx, `SELECT class, tenant, (link).token_hash, (link).email, (link).message, (link).due_at, (link).failures
+		FROM queengate.claim_next_link($1, $2, $3, $4)`,
+		[]any{leaseTime, r.classes, r.busy, r.recent}, &at.class, &at.tenant, &l.TokenHash, &l.To, &encrypted, &l.until, &l.failures)
 	if err != nil {
-		return nil, err
+		return nil, at, err
 	}
 	text, _, err := s.opts.Keys.Decrypt(l.name(), encrypted)
 	if err != nil { // leave it to a gateway that has the key
 		s.report(errors.New("cannot decrypt a queued link; give all gateways the same acme.storage_keys"))
 		s.record(ctx, l, err)
-		return nil, pgx.ErrNoRows
+		return nil, at, pgx.ErrNoRows
 	}
 	l.Subject, l.Body, _ = strings.Cut(string(text), "\n")
-	return l, nil
+	return l, at, nil
 }
-
-func (*leasedLink) queue() queue { return links }
 
 func (l *leasedLink) message() mailer.Message {
 	return mailer.Message{Key: l.name(), To: l.To, Subject: l.Subject, Body: l.Body, Secret: true}
@@ -92,7 +91,7 @@ func (l *leasedLink) record(ctx context.Context, failure error) error {
 	var retryIn *time.Duration
 	switch {
 	case failure == nil, errors.Is(failure, mailer.ErrRecipient):
-	case errors.Is(failure, mailer.ErrMailboxBusy), l.failures >= quickLinkRetries:
+	case errors.Is(failure, mailer.ErrMailboxBusy), mailer.Rejected(failure), l.failures >= quickLinkRetries:
 		retryIn = new(backoff(firstRetry, l.failures, maxRetry))
 	default: // due when the pause ends, so that it comes before the notifications
 		retryIn = new(backoff(firstPause, l.failures, maxPause))

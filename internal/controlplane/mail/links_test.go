@@ -100,7 +100,7 @@ func TestQueuedLinksAreSecret(t *testing.T) {
 func TestInvitationsAreTriedAtOnceAndThenQueued(t *testing.T) {
 	s := newMailServer(t)
 	sender := s.gateway(s.smtp.Addr)
-	s.refuse(451, "4.3.0 try later")
+	s.smtp.Use(smtptest.Hooks{Sender: func() error { return smtptest.Reply(451, "4.3.0 try later") }})
 	var last Link
 	for range 4 {
 		if last = s.invite("new@example.com"); sender.SendNow(t.Context(), last) {

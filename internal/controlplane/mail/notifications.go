@@ -35,17 +35,15 @@ type event struct {
 	LimitedUntil time.Time `json:"limited_until"`
 }
 
-func (s *Sender) claimNotification(ctx context.Context) (email, error) {
+func (s *Sender) claimNotification(ctx context.Context, r request) (_ email, at slot, _ error) {
 	n := &notification{sender: s}
-	err := s.db.Scan(ctx, "SELECT address, mailbox_topic, leased_until, failed, events FROM queengate.claim_notification($1, true)",
-		[]any{leaseTime}, &n.address, &n.topic, &n.leasedUntil, &n.failures, &n.events)
+	err := s.db.Scan(ctx, "SELECT class, tenant, (box).email, (box).topic, (box).due_at, (box).failures, events FROM queengate.claim_next_notification($1, true, $2, $3, $4)",
+		[]any{leaseTime, r.classes, r.busy, r.recent}, &at.class, &at.tenant, &n.address, &n.topic, &n.leasedUntil, &n.failures, &n.events)
 	if err != nil {
-		return nil, err
+		return nil, at, err
 	}
-	return n, nil
+	return n, at, nil
 }
-
-func (*notification) queue() queue { return notifications }
 
 func (n *notification) message() mailer.Message {
 	if n.topic == securityTopic {

@@ -1,35 +1,75 @@
 package mail
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/queengate/queengate/internal/mailer"
 )
 
-type queue int
+// class is a kind of queued email with its own connections, so that it never waits for another. The claim routines know these names.
+type class string
 
 const (
-	links queue = iota
-	notifications
+	links       class = "links"
+	linkRetries class = "link_retries"
+	alerts      class = "alerts"  // findings and security notices
+	bulk        class = "bulk"    // statements and price changes
+	retries     class = "retries" // of alerts and bulk email
 )
 
+// classLimits has the limits of each class on one gateway. A class pauses when the server has rejected the email of pauseAfter tenants
+// and accepted nothing in between, because servers also report a rate limit or a wrong setting in that way.
+var classLimits = map[class]struct {
+	connections, pauseAfter int
+	longestPause            time.Duration
+}{
+	links:       {connections: 3}, // they have rate limits already
+	alerts:      {3, 10, firstPause},
+	bulk:        {2, 10, maxPause},
+	linkRetries: {2, 1, firstPause},
+	retries:     {2, 1, firstPause},
+}
+
 const (
-	// connectionsPerQueue keeps slow notifications from delaying links, and one slow address from delaying the others.
-	connectionsPerQueue = 2
-	// maxLinksInARow leaves notifications a share during a flood of sign-ups.
+	// maxLinksInARow leaves notifications a share of the server's rate limit during a flood of sign-ups.
 	maxLinksInARow = 4
-	// The pause doubles with each failure of the server. maxPause is also the cost of blaming it for one bad address.
+	// A pause doubles with each failure.
 	firstPause = time.Second
 	maxPause   = 30 * time.Second
+	// maxTenants bounds each list of tenants.
+	maxTenants = 100
 )
 
-// schedule decides when the next email starts, and from which queue.
+// slot is the class and tenant that an attempt counts against. It is zero for a link that skips the queue.
+type slot struct {
+	class  class
+	tenant string
+}
+
+// request is what a claim may return.
+type request struct {
+	links   bool     // otherwise notifications
+	classes []string // best first
+	busy    []string // a class, a space, and a tenant that must not get that class's last connection
+	recent  []string // tenants that go last, in this order
+}
+
+// schedule decides when the next email starts, and whose it may be.
 type schedule struct {
 	mu          sync.Mutex
-	connections [2]int // by queue
+	running     []slot
+	recent      []string // tenants, by the start of their latest attempt
 	linksInARow int
-	failures    int    // of the server, since it last accepted an email
-	failedFor   string // the address of the last one
+	rejections  map[class]rejections // since the server last accepted an email
+	failures    int                  // of the server itself, in a row
+	pausedUntil time.Time            // for all classes
+}
+
+type rejections struct {
+	tenants     []string
 	pausedUntil time.Time
 }
 
@@ -39,24 +79,44 @@ func (s *schedule) pauseLeft() time.Duration {
 	return time.Until(s.pausedUntil)
 }
 
-// next returns the queues that have a free connection, best first, and an address that makes a poor probe. While the server fails,
-// the queues take turns, so that bad addresses in one cannot block the other.
-func (s *schedule) next() (_ []queue, avoid string) {
+// next returns the claims to try, best first.
+func (s *schedule) next(ignorePauses bool) []request {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	order := []queue{links, notifications}
-	if s.linksInARow >= maxLinksInARow || s.failures > 0 && s.linksInARow > 0 {
+	order := []request{s.request(ignorePauses, links, linkRetries), s.request(ignorePauses, alerts, retries, bulk)}
+	if s.linksInARow >= maxLinksInARow {
 		slices.Reverse(order)
 	}
-	return slices.DeleteFunc(order, func(q queue) bool { return s.connections[q] >= connectionsPerQueue }), s.failedFor
+	return slices.DeleteFunc(order, func(r request) bool { return len(r.classes) == 0 })
 }
 
-func (s *schedule) started(q queue) {
+// request asks for those of the classes that may start an attempt. mu is held.
+func (s *schedule) request(ignorePauses bool, classes ...class) request {
+	r := request{links: classes[0] == links, recent: slices.Clone(s.recent)}
+	for _, c := range classes {
+		var holders []string
+		for _, held := range s.running {
+			if held.class == c {
+				holders = append(holders, string(c)+" "+held.tenant)
+			}
+		}
+		free := classLimits[c].connections - len(holders)
+		if free > 0 && (ignorePauses || time.Until(s.rejections[c].pausedUntil) <= 0) {
+			r.classes = append(r.classes, string(c))
+		}
+		if free == 1 {
+			r.busy = append(r.busy, holders...)
+		}
+	}
+	return r
+}
+
+func (s *schedule) started(at slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.connections[q]++
+	s.running, s.recent = append(s.running, at), moveToEnd(s.recent, at.tenant)
 	s.linksInARow++
-	if q != links {
+	if at.class != links && at.class != linkRetries {
 		s.linksInARow = 0
 	}
 	if s.failures > 0 { // this is a probe, and the rest waits for its result
@@ -64,17 +124,33 @@ func (s *schedule) started(q queue) {
 	}
 }
 
-func (s *schedule) finished(q queue, address string, r result) {
+func (s *schedule) finished(at slot, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.connections[q]--
-	switch r {
-	case delivered:
-		s.failures, s.failedFor, s.pausedUntil = 0, "", time.Time{}
-	case refused: // says nothing about the server, so probe again
-		s.pausedUntil = time.Time{}
-	case failed:
-		s.pausedUntil = time.Now().Add(backoff(firstPause, s.failures, maxPause))
-		s.failures, s.failedFor = s.failures+1, address
+	if i := slices.Index(s.running, at); i >= 0 {
+		s.running = slices.Delete(s.running, i, i+1)
 	}
+	if errors.Is(err, mailer.ErrServer) {
+		s.pausedUntil = time.Now().Add(backoff(firstPause, s.failures, maxPause))
+		s.failures++
+		return
+	}
+	s.failures, s.pausedUntil = 0, time.Time{}
+	switch resultOf(err) {
+	case delivered:
+		clear(s.rejections)
+	case failed:
+		r, limits := s.rejections[at.class], classLimits[at.class]
+		r.tenants = moveToEnd(r.tenants, at.tenant)
+		if n := len(r.tenants) - limits.pauseAfter; n >= 0 {
+			r.pausedUntil = time.Now().Add(backoff(firstPause, n, limits.longestPause))
+		}
+		s.rejections[at.class] = r
+	}
+}
+
+// moveToEnd makes tenant the last of the list, and drops the first if there are too many.
+func moveToEnd(tenants []string, tenant string) []string {
+	tenants = append(slices.DeleteFunc(tenants, func(t string) bool { return t == tenant }), tenant)
+	return tenants[max(0, len(tenants)-maxTenants):]
 }

@@ -64,6 +64,7 @@ type Sender struct {
 func New(o Options) *Sender {
 	s := &Sender{
 		opts: o, db: pg.Timed{Pool: o.Pool, Timeout: databaseTimeout}, wakeUp: make(chan struct{}, 1), renewEvery: leaseTime / 4,
+		schedule: schedule{rejections: map[class]rejections{}},
 		failures: failureLog{log: o.Log, logged: map[string]time.Time{}},
 		attempts: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
 			Name: "queengate_mail_attempts_total", Help: "Attempts to send an email, by result: delivered, refused (a reply about the mailbox) or failed (any other failure).",
@@ -98,9 +99,9 @@ func (s *Sender) dispatch(ctx context.Context) {
 	for ctx.Err() == nil {
 		idle := s.schedule.pauseLeft()
 		if idle <= 0 {
-			e, err := s.claim(ctx)
+			e, at, err := s.claim(ctx, false)
 			if e != nil {
-				s.start(e)
+				s.start(e, at)
 				continue
 			}
 			if err != nil && ctx.Err() == nil {
@@ -125,25 +126,27 @@ func (s *Sender) wake() {
 
 // Step sends the next email that is due, even during a pause, and returns the result. It replaces Run where the caller controls the clock.
 func (s *Sender) Step(ctx context.Context) (claimed bool, _ error) {
-	e, err := s.claim(ctx)
+	e, at, err := s.claim(ctx, true)
 	if e == nil {
 		return false, err
 	}
-	return true, <-s.start(e)
+	return true, <-s.start(e, at)
 }
 
-// claim leases the next email. It returns nil if none is due, or no connection is free for it.
-func (s *Sender) claim(ctx context.Context) (e email, err error) {
-	queues, avoid := s.schedule.next()
-	for _, q := range queues {
-		if q == links {
-			e, err = s.claimLink(ctx, avoid)
+// claim leases the next email and takes a connection for it. It returns nil if none is due, or no connection is free for it.
+func (s *Sender) claim(ctx context.Context, ignorePauses bool) (e email, at slot, err error) {
+	for _, r := range s.schedule.next(ignorePauses) {
+		if r.links {
+			e, at, err = s.claimLink(ctx, r)
 		} else {
-			e, err = s.claimNotification(ctx)
+			e, at, err = s.claimNotification(ctx, r)
+		}
+		if err == nil {
+			s.schedule.started(at)
 		}
 		if !errors.Is(err, pgx.ErrNoRows) {
-			return e, err
+			return e, at, err
 		}
 	}
-	return nil, nil
+	return nil, slot{}, nil
 }

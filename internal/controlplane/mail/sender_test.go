@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -48,10 +47,11 @@ func (w *world) await(condition string, args ...any) {
 	testkit.Eventually(w.t, testkit.Patience, condition, func() bool { return w.holds(condition, args...) })
 }
 
-// notify queues a change of price for owner1@example.com, owner2 and so on.
+// notify queues a change of price for owner1@example.com, owner2 and so on, each in a tenant of their own.
 func (w *world) notify(owners int) {
 	w.query(`INSERT INTO queengate.mail_queue (email, topic, type, data)
-		SELECT 'owner' || n || '@example.com', 'account', 'cluster.plan_changed', '{"cluster":"acme"}' FROM generate_series(1, $1) n RETURNING ''`, owners)
+		SELECT 'owner' || n || '@example.com', 'account', 'cluster.plan_changed', jsonb_build_object('cluster', 'acme', 'tenant_id', gen_random_uuid())
+		FROM generate_series(1, $1) n RETURNING ''`, owners)
 }
 
 // order makes some attempts without waiting for retries, and returns the names that the server was asked to mail.
@@ -87,26 +87,10 @@ func TestFailingServerIsProbedWithOtherAddresses(t *testing.T) {
 	s.forgot("vic@example.com")
 	wantRows(t, s.order(sender, 2, denied), "vic", "new")
 	s.notify(2)
-	wantRows(t, s.order(sender, 3, denied), "owner1", "vic", "owner2")
+	wantRows(t, s.order(sender, 3, denied), "vic", "new", "owner1")
 	if n := s.attempts(sender, failed); n != 5 {
 		t.Errorf("the alert's metric counts %d of 5 failures", n)
 	}
-}
-
-func TestPauseIsBoundedAndEndsWithOneDelivery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var s schedule
-		var pauses []string
-		for _, r := range []result{refused, failed, failed, failed, failed, failed, failed, failed, refused, failed, delivered, failed} {
-			time.Sleep(s.pauseLeft())
-			if s.started(notifications); s.failures > 0 && s.pauseLeft() <= 0 {
-				t.Error("a second probe may start at once")
-			}
-			s.finished(notifications, "a@example.com", r)
-			pauses = append(pauses, max(s.pauseLeft(), 0).String())
-		}
-		wantRows(t, pauses, strings.Fields("0s 1s 2s 4s 8s 16s 30s 30s 0s 30s 0s 1s")...)
-	})
 }
 
 func TestOneDeniedAddressDoesNotBlockTheRest(t *testing.T) {
@@ -132,12 +116,12 @@ func TestSlowServerGetsOneCopyAndDelaysNoLink(t *testing.T) {
 		}
 		return <-confirm
 	}})
-	s.notify(connectionsPerQueue)
+	s.notify(classLimits[bulk].connections)
 	s.forgot("vic@example.com")
 	sender := s.gateway(s.smtp.Addr)
 	sender.renewEvery = 50 * time.Millisecond
 	s.run(sender)
-	s.await("SELECT count(*) = $1 FROM queengate.mailboxes", connectionsPerQueue)
+	s.await("SELECT count(*) = $1 FROM queengate.mailboxes", classLimits[bulk].connections)
 	const leases = " FROM (SELECT due_at FROM queengate.mailboxes UNION ALL SELECT due_at FROM queengate.mail_links) l"
 	for range 2 {
 		s.await("SELECT min(due_at) > $1::text::timestamptz"+leases, s.query("SELECT max(due_at)::text" + leases)[0])

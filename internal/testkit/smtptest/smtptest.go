@@ -21,6 +21,7 @@ type Message struct {
 
 // Hooks decide the server's replies, and may block. A nil hook accepts.
 type Hooks struct {
+	Sender    func() error
 	Recipient func(address string) error
 	// Confirm runs after the message is stored, as on a server that is slow to confirm.
 	Confirm func(Message) error
@@ -79,9 +80,15 @@ type session struct {
 	to     string
 }
 
-func (*session) Reset()                               {}
-func (*session) Logout() error                        { return nil }
-func (*session) Mail(string, *smtp.MailOptions) error { return nil }
+func (*session) Reset()        {}
+func (*session) Logout() error { return nil }
+
+func (s *session) Mail(string, *smtp.MailOptions) error {
+	if s.hooks.Sender == nil {
+		return nil
+	}
+	return s.hooks.Sender()
+}
 
 func (s *session) Rcpt(to string, _ *smtp.RcptOptions) error {
 	if s.to = to; s.hooks.Recipient == nil {

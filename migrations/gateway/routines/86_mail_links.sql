@@ -32,18 +32,26 @@ AS $$
     RETURNING due_at
 $$;
 
--- claim_link_mail leases a link that still works and is within its limit, if possible for another address than p_avoid. Anyone can cause
--- sign-ups, so they come after other links, unless those keep failing.
-CREATE OR REPLACE FUNCTION queengate.claim_link_mail(p_lease interval, p_avoid text) RETURNS SETOF queengate.mail_links
+-- claim_next_link leases a link that still works and is within its limit. claim_next_notification explains the arguments. Anyone can
+-- cause sign-ups, so their first attempts come after other links. An address without a tenant counts as a tenant of its own.
+CREATE OR REPLACE FUNCTION queengate.claim_next_link(p_lease interval, p_classes text[], p_busy text[], p_recent text[])
+RETURNS TABLE (class text, tenant text, link queengate.mail_links)
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    v_link  queengate.mail_links;
+    v_link  record;
     v_delay interval;
 BEGIN
-    FOR v_link IN SELECT * FROM queengate.mail_links WHERE due_at <= now()
-        ORDER BY email = p_avoid, failures + CASE kind WHEN 'signup' THEN 5 ELSE 0 END, due_at FOR UPDATE SKIP LOCKED
+    FOR v_link IN
+        SELECT m.*, x.* FROM queengate.mail_links m, LATERAL (
+            SELECT CASE WHEN m.failures = 0 THEN 'links' ELSE 'link_retries' END AS class, coalesce((
+                SELECT coalesce(c.tenant_id, u.tenant_id)::text FROM queengate.login_links l
+                LEFT JOIN queengate.clusters c ON c.id = l.cluster_id LEFT JOIN queengate.users u ON u.id = l.user_id
+                WHERE l.token_hash = m.token_hash), m.email) AS tenant) x
+        WHERE m.due_at <= now() AND x.class = ANY (p_classes) AND array_position(p_busy, x.class || ' ' || x.tenant) IS NULL
+        ORDER BY array_position(p_classes, x.class), m.kind = 'signup' AND m.failures = 0, array_position(p_recent, x.tenant) NULLS FIRST, m.failures, m.due_at
+        FOR UPDATE OF m SKIP LOCKED
     LOOP
         CONTINUE WHEN NOT queengate.token_usable(v_link.token_hash);
         IF v_link.limited AND NOT v_link.claimed THEN
@@ -54,10 +62,19 @@ BEGIN
             END IF;
             EXIT WHEN queengate.reserve_address_mail(v_link.kind, v_link.email) > '0'; -- another gateway was faster
         END IF;
-        RETURN QUERY UPDATE queengate.mail_links SET claimed = true, due_at = clock_timestamp() + p_lease WHERE token_hash = v_link.token_hash RETURNING *;
+        RETURN QUERY UPDATE queengate.mail_links m SET claimed = true, due_at = clock_timestamp() + p_lease WHERE token_hash = v_link.token_hash
+            RETURNING v_link.class, v_link.tenant, m;
         RETURN;
     END LOOP;
 END
+$$;
+
+-- For gateways of 0.7.0. Links with fewer failures come first, which makes p_avoid unnecessary.
+CREATE OR REPLACE FUNCTION queengate.claim_link_mail(p_lease interval, p_avoid text) RETURNS SETOF queengate.mail_links
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT (link).* FROM queengate.claim_next_link(p_lease, '{links,link_retries}', NULL, NULL)
 $$;
 
 -- renew_link_mail extends a lease and returns its new end, or NULL if the lease was lost.

@@ -19,35 +19,70 @@ AS $$
     LEFT JOIN queengate.mail_days d USING (user_id, cluster_id);
 $$;
 
--- claim_notification leases the mailbox whose event has waited longest. Those that have failed less often come first, so a failing server
--- is probed with another address each time. Among equals, security emails do.
-CREATE OR REPLACE FUNCTION queengate.claim_notification(p_lease interval, p_security boolean) RETURNS TABLE (
-    address text, mailbox_topic text, leased_until timestamptz, failed integer, events jsonb)
+-- due_mail has the queued events that may be sent now. Recipients who have no tenant share an empty one. The LIMIT keeps the lookup of a
+-- mailbox from becoming a join that reads them all.
+CREATE OR REPLACE VIEW queengate.due_mail AS
+    SELECT q.id, q.email, q.topic, q.type, coalesce(b.failures, 0) AS failures,
+        coalesce(q.data ->> 'tenant_id', (SELECT u.tenant_id::text FROM queengate.users u WHERE u.email = q.email), '') AS tenant,
+        q.topic = 'security' OR q.data @> '{"severity": "critical"}' AND queengate.is_bad_news(q.type, q.data) AS critical
+    FROM queengate.mail_queue q LEFT JOIN LATERAL (
+        SELECT due_at, failures, sent, day_ends FROM queengate.mailboxes WHERE email = q.email AND topic = q.topic LIMIT 1) b ON true
+    WHERE b.due_at IS NULL OR b.due_at <= now() AND (q.topic <> 'account' OR q.exempt OR b.sent < queengate.daily_mail_limit() OR b.day_ends <= now());
+REVOKE ALL ON queengate.due_mail FROM PUBLIC;
+
+-- claim_next_notification leases a mailbox of the first of p_classes that has one due. It skips each "class tenant" in p_busy. Critical events
+-- go first, unless their address keeps failing. Among equals, the tenants in p_recent go last and in that order, so that tenants take turns.
+CREATE OR REPLACE FUNCTION queengate.claim_next_notification(p_lease interval, p_security boolean, p_classes text[], p_busy text[], p_recent text[])
+RETURNS TABLE (class text, tenant text, box queengate.mailboxes, events jsonb)
 LANGUAGE plpgsql
-SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
 AS $$
 DECLARE
-    v_box queengate.mailboxes;
+    v_next record;
 BEGIN
     PERFORM queengate.end_mail_days();
-    LOOP
-        INSERT INTO queengate.mailboxes AS b (email, topic, due_at)
-        SELECT email, topic, clock_timestamp() + p_lease FROM queengate.mail_queue q LEFT JOIN queengate.mailboxes w USING (email, topic)
-        WHERE (p_security OR topic <> 'security')
-            AND (w.due_at IS NULL OR w.due_at <= now() AND (topic <> 'account' OR q.exempt OR w.sent < queengate.daily_mail_limit() OR w.day_ends <= now()))
-        ORDER BY coalesce(w.failures, 0), topic <> 'security', q.id LIMIT 1
-        ON CONFLICT (email, topic) DO UPDATE SET due_at = excluded.due_at WHERE b.due_at <= now()
-        RETURNING * INTO v_box;
-        EXIT WHEN NOT FOUND;
+    FOREACH class IN ARRAY p_classes LOOP
+        LOOP
+            WITH allowed AS NOT MATERIALIZED (
+                SELECT * FROM queengate.due_mail d WHERE (p_security OR topic <> 'security') AND array_position(p_busy, class || ' ' || d.tenant) IS NULL
+            )
+            SELECT m.* INTO v_next FROM (
+                SELECT * FROM allowed WHERE class = 'alerts' AND failures = 0 AND type NOT IN ('statement.issued', 'cluster.plan_changed')
+                UNION ALL
+                (SELECT * FROM allowed WHERE class = 'bulk' AND failures = 0 AND type IN ('statement.issued', 'cluster.plan_changed') ORDER BY id LIMIT 200)
+                UNION ALL
+                SELECT a.* FROM queengate.mailboxes b, LATERAL (SELECT * FROM allowed WHERE email = b.email AND topic = b.topic ORDER BY id LIMIT 200) a
+                WHERE class = 'retries' AND b.failures > 0 AND b.due_at <= now()) m
+            ORDER BY m.failures > 5, NOT m.critical, array_position(p_recent, m.tenant) NULLS FIRST, m.failures, m.topic <> 'security', m.id LIMIT 1;
+            EXIT WHEN NOT FOUND;
 
-        events := queengate.mailbox_events(v_box);
-        IF events IS NOT NULL THEN
-            RETURN QUERY SELECT v_box.email, v_box.topic, v_box.due_at, v_box.failures, events;
-            RETURN;
-        END IF;
-        UPDATE queengate.mailboxes SET due_at = now(), failures = 0 WHERE email = v_box.email AND topic = v_box.topic;
+            INSERT INTO queengate.mailboxes AS b (email, topic, due_at) VALUES (v_next.email, v_next.topic, clock_timestamp() + p_lease)
+            ON CONFLICT (email, topic) DO UPDATE SET due_at = excluded.due_at WHERE b.due_at <= now()
+            RETURNING * INTO box;
+            IF NOT FOUND THEN -- another gateway was faster, and taking a second lock now could deadlock with it
+                RETURN;
+            END IF;
+
+            tenant := v_next.tenant;
+            events := queengate.mailbox_events(box);
+            IF events IS NOT NULL THEN
+                RETURN NEXT;
+                RETURN;
+            END IF;
+            UPDATE queengate.mailboxes SET due_at = now(), failures = 0 WHERE email = box.email AND topic = box.topic;
+        END LOOP;
     END LOOP;
 END
+$$;
+
+-- For gateways of 0.7.0. They pause after any failure, so retries come last.
+CREATE OR REPLACE FUNCTION queengate.claim_notification(p_lease interval, p_security boolean) RETURNS TABLE (
+    address text, mailbox_topic text, leased_until timestamptz, failed integer, events jsonb)
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT (box).email, (box).topic, (box).due_at, (box).failures, events
+    FROM queengate.claim_next_notification(p_lease, p_security, '{alerts,bulk,retries}', NULL, NULL)
 $$;
 
 -- For gateways of 0.6.0. They announce the limit if sent_today reaches it, and would give lost work the subject of a recovery.
