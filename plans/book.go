@@ -2,11 +2,9 @@ package plans
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,7 +25,7 @@ const (
 	defaultPoll = 500 * time.Millisecond
 	// maxChanges is the most change log rows that are applied incrementally. Beyond it, a full reload is cheaper.
 	maxChanges = 2000
-	// refreshTimeout bounds one refresh. Its reads are safe to cancel.
+	// refreshTimeout bounds an incremental refresh, and each wait for a row of a full reload. The reads are safe to cancel.
 	refreshTimeout = 20 * time.Second
 
 	minBackoff = 100 * time.Millisecond
@@ -35,8 +33,6 @@ const (
 	// catchUpInterval is the least time between refreshes that CatchUp triggers, so that requests with unknown keys cost the
 	// database at most ten lookups a second.
 	catchUpInterval = 100 * time.Millisecond
-	// startupWait is how long a start with a valid snapshot file waits for the database.
-	startupWait = 500 * time.Millisecond
 
 	pingInterval = 15 * time.Second // detects a LISTEN connection whose peer has vanished
 )
@@ -55,7 +51,8 @@ type Book struct {
 	pool        pg.Pool
 	poll        time.Duration
 	maxAge      time.Duration
-	file        *fileWriter // nil without a snapshot file
+	timeout     time.Duration // refreshTimeout, except in tests
+	file        *fileWriter   // nil without a snapshot file
 	hooks       []func(old, new *Snapshot)
 	current     atomic.Pointer[Snapshot]
 	synced      atomic.Int64  // Unix nanoseconds of the last successful refresh
@@ -96,47 +93,13 @@ func NewBook(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options .
 		poll = defaultPoll
 	}
 	b := &Book{
-		log: log, pool: pg.Wrap(pool), poll: poll, maxAge: DefaultMaxAge, catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
+		log: log, pool: pg.Wrap(pool), poll: poll, maxAge: DefaultMaxAge, timeout: refreshTimeout,
+		catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
 	}
 	for _, o := range options {
 		o(b)
 	}
 	return b
-}
-
-// Load reads the first snapshot from the database. If that does not respond within half a second and the snapshot file is
-// valid, Load uses the file, and Run refreshes once the database is back. A configuration error, such as a wrong password,
-// fails Load even with a valid file. The error also says why the file was unusable. Load may be called again after an error.
-func (b *Book) Load(ctx context.Context) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.file == nil {
-		return b.reload(ctx)
-	}
-	saved, rows, unusable := b.file.open(b.maxAge, time.Now())
-	if saved != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, startupWait)
-		defer cancel()
-	}
-	err := b.reload(ctx)
-	switch {
-	case err == nil && unusable != nil && !errors.Is(unusable, os.ErrNotExist):
-		b.log.Warn("replacing an unusable last-known-good file", "file", b.file.Path, "reason", unusable)
-		return nil
-	case err == nil:
-		return nil
-	case unusable != nil:
-		return fmt.Errorf("%w; nor can %s be used instead: %w", err, b.file.Path, unusable)
-	case !pg.Away(err):
-		return err
-	}
-	b.unavailable.Store(true)
-	b.rows = rows
-	b.publish(&changes{all: true}, saved.Seq, saved.Synced)
-	b.log.Warn("control database cannot be read; starting from the last-known-good file", "file", b.file.Path,
-		"age_s", int64(time.Since(saved.Synced).Seconds()), "clusters", len(b.Snapshot().Clusters()), "err", err)
-	return nil
 }
 
 // Snapshot returns the current snapshot; never nil after Load.
@@ -237,12 +200,12 @@ func (b *Book) expiry() <-chan time.Time {
 func (b *Book) syncOnce(ctx context.Context) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	limit := refreshTimeout
-	if left := b.timeLeft(); b.rows != nil && left < limit {
-		limit = left
+	bounded := ctx
+	if b.rows != nil { // a hung refresh must not delay the expiry
+		var cancel context.CancelFunc
+		bounded, cancel = context.WithTimeout(ctx, b.timeLeft())
+		defer cancel()
 	}
-	bounded, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	err := b.refresh(bounded)
 	b.fault.Store(pg.FaultOf(err))
 	switch {
@@ -266,7 +229,9 @@ func (b *Book) refresh(ctx context.Context) error {
 		return b.reload(ctx)
 	}
 	began := time.Now()
-	tail, err := readChanges(ctx, b.pool, b.anchor, 2)
+	bounded, cancel := context.WithTimeout(ctx, b.timeout)
+	defer cancel()
+	tail, err := readChanges(bounded, b.pool, b.anchor, 2)
 	if err != nil {
 		return err
 	}
@@ -278,12 +243,12 @@ func (b *Book) refresh(ctx context.Context) error {
 		return b.reload(ctx)
 	}
 	var found *catalogue
-	err = b.inSnapshot(ctx, func(tx pgx.Tx) error {
-		if tail, err = readChanges(ctx, tx, b.anchor, maxChanges+2); err != nil {
+	err = pgx.BeginTxFunc(bounded, b.pool, oneSnapshot, func(tx pgx.Tx) error {
+		if tail, err = readChanges(bounded, tx, b.anchor, maxChanges+2); err != nil {
 			return err
 		}
 		if tail.intact && tail.count <= maxChanges && !tail.changes.all {
-			found, err = fetch(ctx, tx, &tail.changes, b.file != nil)
+			found, err = fetch(bounded, tx, &tail.changes, b.file != nil, func() {})
 		}
 		return err
 	})
@@ -297,31 +262,8 @@ func (b *Book) refresh(ctx context.Context) error {
 	return nil
 }
 
-// reload reads everything. mu is held.
-func (b *Book) reload(ctx context.Context) error {
-	began := time.Now()
-	all := &changes{all: true}
-	var newest anchor
-	var found *catalogue
-	err := b.inSnapshot(ctx, func(tx pgx.Tx) error {
-		err := tx.QueryRow(ctx, sqlNewest).Scan(&newest.seq, &newest.at)
-		if err != nil {
-			return fmt.Errorf("read change log: %w", err)
-		}
-		found, err = fetch(ctx, tx, all, b.file != nil)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	b.applyRows(all, found, newest, began)
-	return nil
-}
-
-// inSnapshot runs f in one read-only snapshot of the database, so that the log and the rows agree.
-func (b *Book) inSnapshot(ctx context.Context, f func(pgx.Tx) error) error {
-	return pgx.BeginTxFunc(ctx, b.pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, f)
-}
+// oneSnapshot makes the change log and the rows agree.
+var oneSnapshot = pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 
 // applyRows publishes the rows of a refresh that started at began. It is the first step that modifies the cache, so a failed
 // refresh changes nothing. mu is held.

@@ -161,7 +161,7 @@ func TestCacheStartsFromItsFileDuringAnOutage(t *testing.T) {
 	}
 }
 
-// Only startupWait ends a dial that neither fails nor succeeds.
+// Without a connect timeout, only the cache's own timeout ends a dial that neither fails nor succeeds.
 func TestHungDatabaseDoesNotBlockStartup(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
@@ -171,6 +171,7 @@ func TestHungDatabaseDoesNotBlockStartup(t *testing.T) {
 		c.ConnConfig.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }
 		c.ConnConfig.ConnectTimeout = 0
 	}), time.Hour, WithFile(file))
+	b.timeout = 100 * time.Millisecond
 	if err := b.Load(context.Background()); err != nil || b.Snapshot().ClusterBySlug("acme-main") == nil {
 		t.Errorf("Load: %v", err)
 	}
@@ -386,13 +387,13 @@ func TestAStatementThatFailsIsAnError(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := fetch(t.Context(), tx, &changes{all: true}, keep); err != nil { // now the statements are prepared
+		if _, err := fetch(t.Context(), tx, &changes{all: true}, keep, func() {}); err != nil { // now the statements are prepared
 			t.Fatal(err)
 		}
 		if _, err := tx.Exec(t.Context(), "SELECT 1 / 0"); err == nil {
 			t.Fatal("the database answers anything")
 		}
-		if c, err := fetch(t.Context(), tx, &changes{all: true}, keep); err == nil {
+		if c, err := fetch(t.Context(), tx, &changes{all: true}, keep, func() {}); err == nil {
 			t.Errorf("got %v and no error", c)
 		}
 		if err := conn.Close(t.Context()); err != nil {

@@ -50,7 +50,7 @@ func queue[T any](r *queryList, ch *changes, sql, key string, ids []T, scan func
 
 // send adds the query to a batch. Its rows are scanned and, unless raw is nil, also saved there unparsed. A requested key
 // without rows gets an empty entry.
-func (q query) send(b *pgx.Batch, raw rawRows) {
+func (q query) send(b *pgx.Batch, raw rawRows, onRow func()) {
 	sql, args := q.sql, []any(nil)
 	if q.some != nil {
 		sql, args = sql+" WHERE "+q.key+" = ANY ($1)", []any{q.some}
@@ -67,6 +67,7 @@ func (q query) send(b *pgx.Batch, raw rawRows) {
 		var fields []pgconn.FieldDescription // available only after the first row, and not after an error
 		at := -1
 		for rows.Next() {
+			onRow()
 			if err := q.scan(rows); err != nil {
 				return err
 			}

@@ -159,7 +159,7 @@ func newQueries(ch *changes) (*catalogue, queryList) {
 
 // fetch reads the rows that ch names in one round trip, or two on a statement's first use on a connection. With keep, it
 // also saves them unparsed.
-func fetch(ctx context.Context, tx pgx.Tx, ch *changes, keep bool) (*catalogue, error) {
+func fetch(ctx context.Context, tx pgx.Tx, ch *changes, keep bool, onRow func()) (*catalogue, error) {
 	c, asked := newQueries(ch)
 	if len(asked) == 0 {
 		return c, nil
@@ -169,7 +169,7 @@ func fetch(ctx context.Context, tx pgx.Tx, ch *changes, keep bool) (*catalogue, 
 	}
 	var b pgx.Batch
 	for _, q := range asked {
-		q.send(&b, c.raw)
+		q.send(&b, c.raw, onRow)
 	}
 	if err := tx.SendBatch(ctx, &b).Close(); err != nil {
 		return nil, fmt.Errorf("read catalogue: %w", err)

@@ -104,9 +104,7 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	if err := g.newProxy(); err != nil {
 		return err
 	}
-	loadCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
-	defer cancel()
-	if err := g.book.Load(loadCtx); err != nil {
+	if err := g.book.Load(ctx); err != nil {
 		return fmt.Errorf("postgres.control_dsn: %w", err)
 	}
 	gate := g.proxy.Gate()

@@ -148,7 +148,7 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 	}
 	readOnly, err := f.inspect(ctx, c)
 	if err != nil {
-		return err
+		return explainQueued(err)
 	}
 	if readOnly && f.mustWrite {
 		f.noteFault(dbfault.ReadOnly)
@@ -158,7 +158,7 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 		return err
 	}
 	if _, err := c.Exec(ctx, f.settings).ReadAll(); err != nil {
-		return fmt.Errorf("set up the session: %w", err)
+		return fmt.Errorf("set up the session: %w", explainQueued(err))
 	}
 	return f.register(c, &session{life: life, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
 }

@@ -18,6 +18,9 @@ var ErrPooled = errors.New("a pooler in front of PostgreSQL shares sessions by t
 // client in this way, where PostgreSQL would refuse it.
 var errQueued = errors.New("timeout after logging in: the server is overloaded, or a pooler has no free connection to it (PgBouncer: raise pool_size)")
 
+// SlowSetup reports whether a session timed out after it had logged in. The server is reachable, so the next may succeed.
+func SlowSetup(err error) bool { return errors.Is(err, errQueued) }
+
 // explainQueued turns a timeout of a session's first statements, ours or PgBouncer's, into errQueued. It does not wrap the
 // timeout, because pgx would then discard the wrapper.
 func explainQueued(err error) error {
