@@ -40,10 +40,9 @@ const (
 // Book is the control-plane cache. Load reads the first Snapshot, and Run keeps it current: it refreshes on NOTIFY, and
 // polls the change log in case a notification is lost.
 //
-// A change costs reading its rows and copying the affected maps, or one shard of those for clusters and keys. With 10,000
-// clusters and 20,000 keys, a key allocates 30 KB and a cluster 120 KB. An edit of their common plan takes 65 ms, a full load
-// 210 ms and an empty poll 0.1 ms (BenchmarkBook, 2 shared cores). Changes that arrive during a refresh are applied together
-// by the next.
+// A change costs reading its rows and copying the affected maps, or one shard of those for clusters and keys. A full reload
+// reads all rows, but parses and replaces only those that differ. BenchmarkBook measures both. Changes that arrive during a refresh
+// are applied together by the next.
 //
 // The cache expires some time after the last successful refresh (WithMaxAge), and can be saved across restarts (WithFile).
 type Book struct {
@@ -64,6 +63,7 @@ type Book struct {
 	refreshed   chan struct{} // closed and replaced after each refresh
 
 	mu     sync.Mutex // serializes refreshes; guards the fields below
+	raw    rawRows    // the source of rows; nil until the database or the file has been read
 	rows   *catalogue // the source of current; nil when current is empty
 	anchor anchor     // zero if the rows came from the file
 }
@@ -242,13 +242,13 @@ func (b *Book) refresh(ctx context.Context) error {
 	if !tail.intact {
 		return b.reload(ctx)
 	}
-	var found *catalogue
+	var found rawRows
 	err = pgx.BeginTxFunc(bounded, b.pool, oneSnapshot, func(tx pgx.Tx) error {
 		if tail, err = readChanges(bounded, tx, b.anchor, maxChanges+2); err != nil {
 			return err
 		}
 		if tail.intact && tail.count <= maxChanges && !tail.changes.all {
-			found, err = fetch(bounded, tx, &tail.changes, b.file != nil, func() {})
+			found, err = fetch(bounded, tx, &tail.changes, nil, func() {})
 		}
 		return err
 	})
@@ -258,33 +258,59 @@ func (b *Book) refresh(ctx context.Context) error {
 	if found == nil {
 		return b.reload(ctx)
 	}
-	b.applyRows(&tail.changes, found, tail.newest, began)
-	return nil
+	return b.applyRows(&tail.changes, found, tail.newest, began)
 }
 
 // oneSnapshot makes the change log and the rows agree.
 var oneSnapshot = pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 
-// applyRows publishes the rows of a refresh that started at began. It is the first step that modifies the cache, so a failed
-// refresh changes nothing. mu is held.
-func (b *Book) applyRows(ch *changes, found *catalogue, newest anchor, began time.Time) {
+// applyRows publishes the rows of a refresh that started at began. If one cannot be parsed, nothing changes. mu is held.
+func (b *Book) applyRows(ch *changes, found rawRows, newest anchor, began time.Time) error {
+	next := found
+	if !ch.all {
+		next = b.raw.replace(ch, found)
+	}
+	diff := b.raw.compare(next)
+	if ch.all && b.rows != nil {
+		ch = &diff.changes
+	}
+	parsed, err := found.parse(ch)
+	if err != nil {
+		return err
+	}
 	if b.file != nil {
-		b.file.update(ch, found.raw)
-		found.raw = nil
+		b.file.update(diff)
 	}
 	if b.rows == nil {
 		b.rows = &catalogue{}
 	}
-	b.rows.apply(ch, found)
-	b.anchor = newest
+	b.rows.apply(ch, parsed)
+	b.raw, b.anchor = next, newest
 	b.publish(ch, newest.seq, began)
+	if len(ch.sessions) > 0 {
+		b.pruneRevoked()
+	}
+	return nil
+}
+
+// pruneRevoked removes the expired revocations that the snapshot has dropped, because the change log does not report expiry. mu is held.
+func (b *Book) pruneRevoked() {
+	var expired changes
+	for _, shard := range b.raw[sqlRevoked] {
+		for jti := range eachRow(shard) {
+			if _, remembered := b.rows.revoked[jti]; !remembered {
+				expired.sessions = append(expired.sessions, jti)
+			}
+		}
+	}
+	b.raw = b.raw.replace(&expired, nil)
 }
 
 // publish builds and installs the snapshot of the rows, which were current at synced. mu is held.
 func (b *Book) publish(ch *changes, seq int64, synced time.Time) {
 	old := b.current.Load()
 	if old == nil {
-		old = &Snapshot{}
+		old, ch = &Snapshot{}, &changes{all: true}
 	}
 	next, composed := b.rows.snapshot(old, ch, seq, time.Now())
 	b.synced.Store(synced.UnixNano())

@@ -651,7 +651,7 @@ func BenchmarkBook(b *testing.B) {
 	b.Run("whole", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if err := book.Load(ctx); err != nil {
+			if err := NewBook(quiet, pool, time.Hour).Load(ctx); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -682,7 +682,7 @@ func BenchmarkBook(b *testing.B) {
 	if err := kept.Load(ctx); err != nil {
 		b.Fatal(err)
 	}
-	b.Run("whole, kept", func(b *testing.B) {
+	b.Run("full reload", func(b *testing.B) {
 		for b.Loop() {
 			kept.mu.Lock()
 			err := kept.reload(ctx)

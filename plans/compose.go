@@ -186,13 +186,17 @@ func (c *catalogue) composeKeys(next *Snapshot, changed map[uuid.UUID]bool) {
 	for id := range changed {
 		row, ok := c.keys[id]
 		if cluster := next.byID.get(row.cluster); ok && cluster != nil {
+			if row.key.Cluster != nil { // an earlier snapshot has it
+				row.key = new(*row.key)
+				c.keys[id] = row
+			}
 			key := row.key
 			key.Cluster = cluster
 			if grant, restricted := c.restrictedKeys[id]; restricted {
 				key.Scopes, key.Only = grant.scopes, grant.only
 			}
-			setID(id, &key)
-			setHash(key.Hash, &key)
+			setID(id, key)
+			setHash(key.Hash, key)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -41,13 +40,10 @@ const (
 // fileWriter maintains the snapshot file. The file may lag behind the cache, but never grants more: a change that may remove
 // a right deletes the file before it is published. So a key that this gateway has refused cannot come back from the file
 // after a crash. A crash before the next write only loses the file.
-//
-// With 10,000 clusters and 20,000 keys, writing takes 45 ms of CPU and reading 95 ms (BenchmarkBook, 2 shared cores).
 type fileWriter struct {
 	File
 	log    *slog.Logger
 	dirtyC chan struct{} // capacity 1: the file needs writing
-	raw    rawRows       // the rows to save; guarded by Book.mu
 
 	stored atomic.Int64 // the file's Synced in Unix nanoseconds; 0 without a file
 	size   atomic.Int64 // of the last write, in bytes
@@ -77,26 +73,21 @@ func (w *fileWriter) open(maxAge time.Duration, now time.Time) (*document, *cata
 	if err := d.Rows.upgrade(); err != nil {
 		return nil, nil, err
 	}
-	c, err := restore(d.Rows)
+	c, err := d.Rows.parse(&changes{all: true})
 	if err != nil {
 		return nil, nil, err
 	}
-	w.raw = d.Rows
+	d.Rows.regroup()
 	w.stored.Store(d.Synced.UnixNano())
 	return d, c, nil
 }
 
-// update records the rows of a refresh before they are published. Book.mu is held.
-func (w *fileWriter) update(ch *changes, found rawRows) {
-	unread := w.raw == nil // any existing file has unknown contents
-	if unread {
-		w.raw = rawRows{}
-	}
-	differs, revokes := w.raw.apply(ch.all, found)
-	if unread || revokes {
+// update must be called before a refresh is published.
+func (w *fileWriter) update(d difference) {
+	if d.revokes {
 		w.remove()
 	}
-	if unread || differs {
+	if d.differs {
 		w.markDirty()
 	}
 }
@@ -178,23 +169,18 @@ func (w *fileWriter) pause(ctx context.Context, least, most time.Duration) {
 func (b *Book) store() error {
 	w := b.file
 	b.mu.Lock()
-	if b.rows == nil {
+	if b.rows == nil || b.Snapshot() == nil {
 		b.mu.Unlock()
 		return nil
 	}
-	d := &document{Origin: w.Origin, Synced: b.Synced(), Seq: b.current.Load().Seq(), Rows: rawRows{}}
+	d := &document{Origin: w.Origin, Synced: b.Synced(), Seq: b.current.Load().Seq(), Rows: b.raw}
 	w.mu.Lock()
 	generation, known := w.generation, w.stored.Load()
 	w.mu.Unlock()
+	b.mu.Unlock()
 	if d.Synced.UnixNano() <= known {
-		b.mu.Unlock()
 		return nil
 	}
-	b.rows.pruneRevoked(w.raw)
-	for sql, rows := range w.raw {
-		d.Rows[sql] = maps.Clone(rows) // much faster than encoding them, which would delay every refresh
-	}
-	b.mu.Unlock()
 	sealed, err := d.seal(w.Secret)
 	if err != nil {
 		return err
@@ -223,13 +209,4 @@ func (w *fileWriter) replaceFile(draft *datadir.Draft, generation int, synced ti
 	}
 	w.stored.Store(synced.UnixNano())
 	return nil
-}
-
-// pruneRevoked removes the expired revocations that snapshot has dropped, because the change log does not report expiry.
-func (c *catalogue) pruneRevoked(raw rawRows) {
-	for jti := range raw[sqlRevoked] {
-		if _, remembered := c.revoked[jti]; !remembered {
-			delete(raw[sqlRevoked], jti)
-		}
-	}
 }

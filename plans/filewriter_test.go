@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -222,7 +223,7 @@ func TestRevocationDeletesTheFileBeforeItIsPublished(t *testing.T) {
 			// A write that began before it must not bring the old file back.
 			synced := b.Synced()
 			b.mu.Lock()
-			old, err := (&document{Origin: file.Origin, Synced: synced, Rows: b.file.raw}).seal(file.Secret)
+			old, err := (&document{Origin: file.Origin, Synced: synced, Rows: b.raw}).seal(file.Secret)
 			b.mu.Unlock()
 			if err != nil {
 				t.Fatal(err)
@@ -378,27 +379,25 @@ func TestAFileThatCannotBeWrittenIsCounted(t *testing.T) {
 func TestAStatementThatFailsIsAnError(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
-	for _, keep := range []bool{false, true} {
-		conn, err := pgx.ConnectConfig(t.Context(), f.pool.Config().ConnConfig)
-		if err != nil {
-			t.Fatal(err)
-		}
-		tx, err := conn.Begin(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := fetch(t.Context(), tx, &changes{all: true}, keep, func() {}); err != nil { // now the statements are prepared
-			t.Fatal(err)
-		}
-		if _, err := tx.Exec(t.Context(), "SELECT 1 / 0"); err == nil {
-			t.Fatal("the database answers anything")
-		}
-		if c, err := fetch(t.Context(), tx, &changes{all: true}, keep, func() {}); err == nil {
-			t.Errorf("got %v and no error", c)
-		}
-		if err := conn.Close(t.Context()); err != nil {
-			t.Error(err)
-		}
+	conn, err := pgx.ConnectConfig(t.Context(), f.pool.Config().ConnConfig)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tx, err := conn.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := fetch(t.Context(), tx, &changes{all: true}, nil, func() {}); err != nil { // now the statements are prepared
+		t.Fatal(err)
+	}
+	if _, err := tx.Exec(t.Context(), "SELECT 1 / 0"); err == nil {
+		t.Fatal("the database answers anything")
+	}
+	if c, err := fetch(t.Context(), tx, &changes{all: true}, nil, func() {}); err == nil {
+		t.Errorf("got %v and no error", c)
+	}
+	if err := conn.Close(t.Context()); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -423,11 +422,14 @@ func TestEachStatementIsReadOnce(t *testing.T) {
 func TestALargeFileIsRewrittenLessOftenUnlessItWasDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := &Book{log: quiet, maxAge: DefaultMaxAge, file: newFileWriter(quiet, testFile(t))}
+		b := &Book{log: quiet, maxAge: DefaultMaxAge, file: newFileWriter(quiet, testFile(t)), rows: &catalogue{}, raw: rawRows{sqlKeys: {}}}
 		setKey := func(id int, row []byte) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			b.applyRows(&changes{}, &catalogue{raw: rawRows{sqlKeys: {strconv.Itoa(id): row}}}, anchor{}, time.Now())
+			b.raw = rawRows{sqlKeys: maps.Clone(b.raw[sqlKeys])}
+			b.raw[sqlKeys][strconv.Itoa(id)] = row
+			b.file.update(difference{differs: true, revokes: row == nil})
+			b.publish(&changes{}, 0, time.Now())
 		}
 		saved := func(after time.Duration) bool {
 			time.Sleep(after)

@@ -24,10 +24,14 @@ const loadAttempts = 3
 func (b *Book) Load(ctx context.Context) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.file == nil {
+	if b.file == nil || b.Snapshot() != nil {
 		return b.loadDatabase(ctx)
 	}
 	saved, rows, unusable := b.file.open(b.maxAge, time.Now())
+	b.raw, b.rows = nil, rows // unpublished; the load compares them, and keeps a file that grants nothing more
+	if saved != nil {
+		b.raw, saved.Rows = saved.Rows, nil
+	}
 	err := b.loadDatabase(ctx)
 	switch {
 	case err == nil && unusable != nil && !errors.Is(unusable, os.ErrNotExist):
@@ -41,7 +45,6 @@ func (b *Book) Load(ctx context.Context) error {
 		return err
 	}
 	b.unavailable.Store(true)
-	b.rows = rows
 	b.publish(&changes{all: true}, saved.Seq, saved.Synced)
 	b.log.Warn("control database cannot be read; starting from the last-known-good file", "file", b.file.Path,
 		"age_s", int64(time.Since(saved.Synced).Seconds()), "clusters", len(b.Snapshot().Clusters()), "err", err)
@@ -81,19 +84,18 @@ func (b *Book) reload(ctx context.Context) error {
 
 	all := &changes{all: true}
 	var newest anchor
-	var found *catalogue
+	var found rawRows
 	err := pgx.BeginTxFunc(reading, b.pool, oneSnapshot, func(tx pgx.Tx) error {
 		progress()
 		err := tx.QueryRow(reading, sqlNewest).Scan(&newest.seq, &newest.at)
 		if err != nil {
 			return fmt.Errorf("read change log: %w", err)
 		}
-		found, err = fetch(reading, tx, all, b.file != nil, progress)
+		found, err = fetch(reading, tx, all, b.raw, progress)
 		return err
 	})
 	if err == nil {
-		b.applyRows(all, found, newest, began)
-		return nil
+		return b.applyRows(all, found, newest, began)
 	}
 	if reading.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("no response for %v: %w", b.timeout, context.DeadlineExceeded)

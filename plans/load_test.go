@@ -2,7 +2,9 @@ package plans
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"net"
 	"testing"
 	"time"
 
@@ -24,16 +26,14 @@ func (f *fixture) outdatedFile() File {
 func TestStartWaitsForASlowFirstSession(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
-	var connectTimeout time.Duration
-	pool, err := pg.Open(t.Context(), pg.Config{DSN: f.pool.Config().ConnString(), Admit: func(context.Context, *pgconn.PgConn) error {
-		time.Sleep(connectTimeout) // as on a distant server, where these checks take many round trips
+	pool, err := pg.Open(t.Context(), pg.Config{DSN: f.pool.Config().ConnString() + " connect_timeout=8", Admit: func(context.Context, *pgconn.PgConn) error {
+		time.Sleep(8 * time.Second) // as on a distant server, where these checks take many round trips
 		return nil
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pool.Close()
-	connectTimeout = pool.Config().ConnConfig.ConnectTimeout
 	b := NewBook(slog.New(slog.NewTextHandler(t.Output(), nil)), pool, time.Hour, WithFile(f.outdatedFile()))
 	if err := b.Load(t.Context()); err != nil || b.Snapshot().KeyByID(f.key) != nil {
 		t.Errorf("want a start without the revoked key; the error is %v", err)
@@ -80,5 +80,68 @@ func TestInterruptedLoadUsesTheFileOnlyInAnOutage(t *testing.T) {
 				t.Errorf("the revoked key and session are accepted: %v and %v, want %v", key, session, c.fromFile)
 			}
 		})
+	}
+}
+
+// slowConn receives 10 KiB a second.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p[:min(len(p), 1<<10)])
+	time.Sleep(time.Duration(n) * time.Second / (10 << 10))
+	return n, err
+}
+
+func TestLoadOutlastsItsTimeoutWhileRowsArrive(t *testing.T) {
+	t.Parallel()
+	f := setup(t, time.Hour)
+	f.exec("INSERT INTO queengate.revoked_tokens (jti, expires_at) SELECT md5(n::text), now() FROM generate_series(1, 2000) n") // 110 kB
+	b := NewBook(quiet, f.over(&line{}, func(c *pgxpool.Config) {
+		c.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			return slowConn{conn}, err
+		}
+	}), time.Hour, WithFile(f.outdatedFile()))
+	b.timeout = 10 * time.Second
+	if err := b.Load(t.Context()); err != nil || b.Snapshot().KeyByID(f.key) != nil {
+		t.Errorf("want a start without the revoked key; the error is %v", err)
+	}
+}
+
+// One cache follows the change log, another reloads after each change, and a third restarts with the file from before it.
+func TestComparingRowsFindsEveryKindOfChange(t *testing.T) {
+	t.Parallel()
+	f, file := setup(t, time.Hour), testFile(t)
+	following, reloading := f.written(testFile(t)), f.written(testFile(t))
+	for _, s := range f.steps() {
+		f.exec(s.sql, s.args...)
+		restarted := NewBook(quiet, f.pool, time.Hour, WithFile(file))
+		if err := errors.Join(following.refresh(t.Context()), reloading.reload(t.Context()), restarted.Load(t.Context()), restarted.store()); err != nil {
+			t.Fatal(err)
+		}
+		sameSnapshot(t, reloading.Snapshot(), following.Snapshot())
+		sameSnapshot(t, restarted.Snapshot(), following.Snapshot())
+		if d := following.raw.compare(reloading.raw); len(d.keys)+len(d.clusters)+len(d.tenants) > 0 || t.Failed() {
+			t.Fatalf("after %s, the raw rows differ by %+v", s.what, d)
+		}
+	}
+}
+
+func TestFullReloadKeepsWhatHasNotChanged(t *testing.T) {
+	t.Parallel()
+	f, file := setup(t, time.Hour), testFile(t)
+	f.written(file)
+	b := NewBook(quiet, f.pool, time.Hour, WithFile(file))
+	if err := b.Load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	before := b.Snapshot().KeyByID(f.key)
+	f.exec("SELECT queengate.create_cluster($1, 'other', 'dev', 'eu1')", f.tenant)
+	if err := b.reload(t.Context()); err != nil || b.Snapshot().KeyByID(f.key) != before || b.file.stored.Load() == 0 {
+		t.Errorf("want the same key and the same file; the error is %v", err)
+	}
+	f.exec("SELECT queengate.assign_plan($1, 'pro')", f.cluster)
+	if err := b.reload(t.Context()); err != nil || before.Cluster.PlanCode != "free" || b.file.stored.Load() != 0 {
+		t.Errorf("want an unchanged old snapshot and no file; the error is %v", err)
 	}
 }

@@ -33,7 +33,7 @@ func TestRestrictedKeyHasNoScopesWithoutItsLists(t *testing.T) {
 	if err := d.Rows.upgrade(); err != nil {
 		t.Fatal(err)
 	}
-	c, err := restore(d.Rows)
+	c, err := d.Rows.parse(&changes{all: true})
 	if err != nil {
 		t.Fatal(err)
 	}

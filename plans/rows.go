@@ -2,121 +2,100 @@ package plans
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
-	"fmt"
+	"iter"
+	"maps"
 	"slices"
-
-	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgtype"
-
-	"github.com/queengate/queengate/internal/poison"
 )
 
-// rawRows holds unparsed rows, by statement and then by the key that the change log uses. The snapshot file stores them, and
-// they are parsed by the same functions as rows from the database, so both fail closed alike. See upgrade for how a
-// statement may change between releases.
-type rawRows map[string]map[string][]byte
+// rawRows holds unparsed rows by statement. A full reload compares them to find what has changed. The snapshot file stores them,
+// so its rows are parsed like those of the database, and both fail closed alike. See upgrade for how a statement may change
+// between releases. Once built, rawRows are immutable, and successors share the unchanged shards.
+type rawRows map[string]rawTable
 
-// queryList holds the queries of one refresh, in order.
-type queryList []query
+// rawTable holds a statement's rows, concatenated by the shard of their key. That takes less than half the memory of an entry per key.
+// Readers of the snapshot file, in every release, accept any grouping.
+type rawTable map[string][]byte
 
-// query reads a table of the catalogue: whole, or the rows of some keys.
-type query struct {
-	sql  string
-	key  string
-	some any      // the keys, as an argument of the statement; nil: all
-	keys []string // the same as text
-	scan func(pgx.Rows) error
+func shardName(key string) string { return string([]byte{byte(shardOf(key))}) }
+
+func (t rawTable) add(key string, row []byte) {
+	name := shardName(key)
+	shard := t[name]
+	if len(row) > cap(shard)-len(shard) {
+		shard = slices.Grow(shard, len(shard)) // append's smaller steps would allocate twice as much
+	}
+	t[name] = append(shard, row...)
 }
 
-// queue adds the statement to the list: whole, for the changed ids, or not at all.
-func queue[T any](r *queryList, ch *changes, sql, key string, ids []T, scan func(pgx.Rows) error) {
-	q := query{sql: sql, key: key, scan: scan}
-	switch {
-	case ch.all:
-	case len(ids) > 0:
-		q.some = ids
-		for _, id := range ids {
-			q.keys = append(q.keys, fmt.Sprint(id))
-		}
-	default:
-		return
+// emptyLike returns a table with room for a little more than the rows of t.
+func (t rawTable) emptyLike() rawTable {
+	empty := make(rawTable, len(t))
+	for name, shard := range t {
+		empty[name] = make([]byte, 0, len(shard)+len(shard)/64)
 	}
-	*r = append(*r, q)
+	return empty
 }
 
-// send adds the query to a batch. Its rows are scanned and, unless raw is nil, also saved there unparsed. A requested key
-// without rows gets an empty entry.
-func (q query) send(b *pgx.Batch, raw rawRows, onRow func()) {
-	sql, args := q.sql, []any(nil)
-	if q.some != nil {
-		sql, args = sql+" WHERE "+q.key+" = ANY ($1)", []any{q.some}
-	}
-	var kept map[string][]byte
-	if raw != nil {
-		kept = map[string][]byte{}
-		raw[q.sql] = kept
-		for _, key := range q.keys {
-			kept[key] = nil
+// trim releases excess capacity.
+func (t rawTable) trim() {
+	for name, shard := range t {
+		if cap(shard)-len(shard) > len(shard)/16 {
+			t[name] = bytes.Clone(shard)
 		}
 	}
-	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
-		var fields []pgconn.FieldDescription // available only after the first row, and not after an error
-		at := -1
-		for rows.Next() {
-			onRow()
-			if err := q.scan(rows); err != nil {
-				return err
-			}
-			if kept == nil {
-				continue
-			}
-			if fields == nil {
-				fields = rows.FieldDescriptions()
-				at = slices.IndexFunc(fields, func(f pgconn.FieldDescription) bool { return f.Name == q.key })
-			}
-			if at < 0 {
-				return fmt.Errorf("no column %s among the rows", q.key)
-			}
-			values := rows.RawValues()
-			key := keyText(fields[at], values[at])
-			kept[key] = appendRow(kept[key], fields, values)
-			poison.Bytes(values...)
-		}
-		return rows.Err()
-	})
 }
 
-// keyText returns a text or UUID key in its canonical text form.
-func keyText(f pgconn.FieldDescription, value []byte) string {
-	if f.DataTypeOID == pgtype.UUIDOID && f.Format == pgx.BinaryFormatCode && len(value) == len(uuid.UUID{}) {
-		return uuid.UUID(value).String()
-	}
-	return string(value)
-}
-
-// replay scans the query's saved rows.
-func (q query) replay(raw rawRows) error {
-	kept, ok := raw[q.sql]
-	if !ok {
-		return errOtherVersion
-	}
-	row := savedRow{types: pgtype.NewMap()}
-	for _, rows := range kept {
-		for len(rows) > 0 {
-			var err error
-			if rows, err = row.read(rows); err != nil {
-				return err
+// eachRow iterates over the keys and rows of a shard, which the database has sent or parse has accepted.
+func eachRow(shard []byte) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		var row savedRow
+		for rows := shard; len(rows) > 0; {
+			rest, err := row.read(rows)
+			if err != nil || !yield(row.columns[0].text(), slices.Clip(rows[:len(rows)-len(rest)])) {
+				return
 			}
-			if err := q.scan(&row); err != nil {
-				return fmt.Errorf("read kept row: %w", err)
-			}
+			rows = rest
 		}
 	}
-	return nil
+}
+
+// regroup sorts the rows of a snapshot file into this process's shards.
+func (r rawRows) regroup() {
+	for sql, saved := range r {
+		table := rawTable{}
+		for name, rows := range saved {
+			for key, row := range eachRow(rows) {
+				table.add(key, row)
+			}
+			delete(saved, name)
+		}
+		table.trim()
+		r[sql] = table
+	}
+}
+
+// replace returns a successor that has the rows of found instead of those that ch names.
+func (r rawRows) replace(ch *changes, found rawRows) rawRows {
+	next := maps.Clone(r)
+	_, queries := newQueries(ch)
+	for _, q := range queries {
+		table, affected := maps.Clone(r[q.sql]), map[string]bool{}
+		for key := range q.keys {
+			affected[shardName(key)] = true
+		}
+		for name := range affected {
+			added := found[q.sql][name]
+			kept := make([]byte, 0, len(table[name])+len(added))
+			for key, row := range eachRow(table[name]) {
+				if !q.keys[key] {
+					kept = append(kept, row...)
+				}
+			}
+			table[name] = append(kept, added...)
+		}
+		next[q.sql] = table
+	}
+	return next
 }
 
 // grants lists the statements whose new rows can only add rights. A new row of any other statement, such as a revocation, is
@@ -126,125 +105,55 @@ var grants = map[string]bool{
 	sqlDomains: true, sqlRestrictedKeys: true,
 }
 
-// apply replaces the requested keys' rows with those in found, or all rows if all is set. It reports whether anything
-// differs, and whether a right may have been removed.
-func (r rawRows) apply(all bool, found rawRows) (differs, revokes bool) {
-	for sql, rows := range found {
-		known := r[sql]
-		if known == nil {
-			known = make(map[string][]byte, len(rows))
-			r[sql] = known
+// difference is the result of comparing two versions of the rows.
+type difference struct {
+	changes
+	differs bool
+	revokes bool // a right may have been removed
+}
+
+// compare finds the keys whose rows differ in next. If r is nil, anything may.
+func (r rawRows) compare(next rawRows) (d difference) {
+	if r == nil {
+		return difference{changes{all: true}, true, true}
+	}
+	_, queries := newQueries(&changes{all: true})
+	before, after := map[string][]byte{}, map[string][]byte{}
+	for _, q := range queries {
+		note := func(key string, revokes bool) {
+			d.add(q.kind, key)
+			d.differs, d.revokes = true, d.revokes || revokes
 		}
-		for key, row := range rows {
-			was, had := known[key]
-			switch {
-			case bytes.Equal(was, row):
-			case row == nil:
-				differs, revokes = true, true
-				delete(known, key)
-			default:
-				differs, revokes = true, revokes || had || !grants[sql]
-				known[key] = row
+		old, table := r[q.sql], next[q.sql]
+		for i := range mapShards {
+			name := string([]byte{byte(i)})
+			if bytes.Equal(old[name], table[name]) {
+				continue
+			}
+			indexRows(before, old[name])
+			indexRows(after, table[name])
+			for key, rows := range before {
+				if !bytes.Equal(rows, after[key]) {
+					note(key, true)
+				}
+			}
+			for key := range after {
+				if before[key] == nil {
+					note(key, !grants[q.sql])
+				}
 			}
 		}
-		if !all {
-			continue
-		}
-		for key := range known {
-			if _, still := rows[key]; !still {
-				differs, revokes = true, true
-				delete(known, key)
-			}
-		}
 	}
-	return differs, revokes
+	return d
 }
 
-// A saved row is its column count followed by each column's type, format, length and value. The length is stored plus one;
-// zero means NULL.
-
-func appendRow(to []byte, fields []pgconn.FieldDescription, values [][]byte) []byte {
-	to = binary.AppendUvarint(to, uint64(len(values)))
-	for i, v := range values {
-		to = binary.AppendUvarint(to, uint64(fields[i].DataTypeOID))
-		to = binary.AppendUvarint(to, uint64(fields[i].Format))
-		if v == nil {
-			to = binary.AppendUvarint(to, 0)
-			continue
+// indexRows replaces the contents of index with a shard's rows by key.
+func indexRows(index map[string][]byte, shard []byte) {
+	clear(index)
+	for key, row := range eachRow(shard) {
+		if earlier := index[key]; earlier != nil {
+			row = append(earlier, row...)
 		}
-		to = binary.AppendUvarint(to, uint64(len(v))+1)
-		to = append(to, v...)
+		index[key] = row
 	}
-	return to
-}
-
-// savedRow implements the part of pgx.Rows that the scan functions use, for a saved row.
-type savedRow struct {
-	pgx.Rows // nil: there is no connection
-
-	types   *pgtype.Map
-	columns []column
-	plans   []scanPlan
-}
-
-// scanPlan caches how a column is scanned, because planning costs several scans.
-type scanPlan struct {
-	pgtype.ScanPlan
-	oid    uint32
-	format int16
-}
-
-type column struct {
-	oid    uint32
-	format int16
-	value  []byte // nil: NULL
-}
-
-var errTornRow = errors.New("a saved row is truncated")
-
-// read decodes the first of the rows and returns the rest.
-func (k *savedRow) read(rows []byte) (rest []byte, err error) {
-	number := func() uint64 {
-		n, size := binary.Uvarint(rows)
-		if size <= 0 {
-			err = errTornRow
-			return 0
-		}
-		rows = rows[size:]
-		return n
-	}
-	k.columns = k.columns[:0]
-	for n := number(); n > 0 && err == nil; n-- {
-		c := column{oid: uint32(number()), format: int16(number())}
-		if size := number(); size > uint64(len(rows))+1 {
-			err = errTornRow
-		} else if size > 0 {
-			c.value, rows = rows[:size-1:size-1], rows[size-1:]
-		}
-		k.columns = append(k.columns, c)
-	}
-	return rows, err
-}
-
-// Scan implements pgx.Rows. All rows of a savedRow must be scanned into the same types.
-func (k *savedRow) Scan(dest ...any) error {
-	if len(dest) != len(k.columns) {
-		return errOtherVersion
-	}
-	if k.plans == nil {
-		k.plans = make([]scanPlan, len(dest))
-	}
-	for i, c := range k.columns {
-		if c.oid == absentColumn {
-			continue
-		}
-		p := &k.plans[i]
-		if p.ScanPlan == nil || p.oid != c.oid || p.format != c.format {
-			*p = scanPlan{k.types.PlanScan(c.oid, c.format, dest[i]), c.oid, c.format}
-		}
-		if err := p.Scan(c.value, dest[i]); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -31,7 +31,7 @@ type document struct {
 	Origin string    // identifies the control database
 	Synced time.Time // when the rows were last known to be current
 	Seq    int64     // of the last change in it
-	Rows   rawRows
+	Rows   rawRows   // must stay the last field; see appendGob
 }
 
 // Reasons why a file is unusable.
@@ -45,21 +45,22 @@ var (
 
 // seal returns the encrypted file contents.
 func (d *document) seal(secret []byte) ([]byte, error) {
-	var plain bytes.Buffer
-	if err := gob.NewEncoder(&plain).Encode(d); err != nil {
-		return nil, fmt.Errorf("encode the book: %w", err)
-	}
-	header := make([]byte, len(sealedMagic)+saltSize, len(sealedMagic)+saltSize+plain.Len()+sha256.Size)
+	header := make([]byte, len(sealedMagic)+saltSize)
 	copy(header, sealedMagic)
 	rand.Read(header[len(sealedMagic):]) // it never fails
 	aead, err := sealer(secret, header[len(sealedMagic):])
 	if err != nil {
 		return nil, err
 	}
-	return aead.Seal(header, make([]byte, aead.NonceSize()), plain.Bytes(), bytes.Clone(header)), nil
+	text, err := d.appendGob(bytes.Clone(header), aead.Overhead())
+	if err != nil {
+		return nil, fmt.Errorf("encode the book: %w", err)
+	}
+	// In place, because the text can take tens of megabytes.
+	return aead.Seal(text[:len(header)], make([]byte, aead.NonceSize()), text[len(header):], header), nil
 }
 
-// unseal decrypts a file, or says why it is unusable.
+// unseal decrypts a file, which it overwrites, or says why it is unusable.
 func unseal(file, secret []byte) (*document, error) {
 	if len(file) < len(sealedMagic)+saltSize || !bytes.HasPrefix(file, []byte(sealedMagic)) {
 		return nil, errNotSealed
@@ -69,7 +70,7 @@ func unseal(file, secret []byte) (*document, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain, err := aead.Open(nil, make([]byte, aead.NonceSize()), sealed, header)
+	plain, err := aead.Open(sealed[:0], make([]byte, aead.NonceSize()), sealed, header)
 	if err != nil {
 		return nil, errForeignSeal
 	}

@@ -2,6 +2,7 @@ package plans
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -28,7 +29,7 @@ func TestInvalidFileIsRefused(t *testing.T) {
 		t.Error("the file names a tenant in the clear")
 	}
 	resealed := func(change func(*document)) []byte {
-		d, err := unseal(sealed, file.Secret)
+		d, err := unseal(bytes.Clone(sealed), file.Secret)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ func TestAChangeCopiesFewOfTheOtherClustersEntries(t *testing.T) {
 	c.tenants[uuid.Nil], c.plans[""] = tenantRow{}, &Plan{}
 	add := func() uuid.UUID { // a cluster and its key, with the same id
 		id := uuid.New()
-		c.clusters[id], c.keys[id] = clusterRow{slug: id.String()}, keyRow{Key{ID: id, Hash: sha256.Sum256(id[:])}, id}
+		c.clusters[id], c.keys[id] = clusterRow{slug: id.String()}, keyRow{&Key{ID: id, Hash: sha256.Sum256(id[:])}, id}
 		return id
 	}
 	var deleted uuid.UUID

@@ -20,7 +20,7 @@ type Snapshot struct {
 	ordered   []*Cluster // by slug
 	keys      shardedMap[uuid.UUID, Key]
 	byHash    shardedMap[[sha256.Size]byte, Key]
-	roles     map[uuid.UUID]map[uuid.UUID][]Role // user, cluster; inner maps are never changed
+	roles     userGrants
 	operators map[uuid.UUID]bool
 	revoked   map[string]time.Time    // token id to its expiry
 	issuers   map[uuid.UUID][]*Issuer // by tenant, a few each
@@ -50,7 +50,7 @@ func (s *Snapshot) KeyByHash(hash [sha256.Size]byte) *Key {
 func (s *Snapshot) KeyByID(id uuid.UUID) *Key { return s.keys.get(id) }
 
 // RoleOf returns the user's roles on the cluster (a set; a user may hold several), empty when none.
-func (s *Snapshot) RoleOf(user, cluster uuid.UUID) []Role { return s.roles[user][cluster] }
+func (s *Snapshot) RoleOf(user, cluster uuid.UUID) []Role { return s.roles.roles(user, cluster) }
 
 // Operator reports whether the user is an operator of the service. A cell must also allow operators.
 func (s *Snapshot) Operator(user uuid.UUID) bool { return s.operators[user] }
@@ -129,7 +129,7 @@ type Facts struct {
 // Compose returns a snapshot of the facts, which must not be changed afterwards.
 func Compose(f Facts) *Snapshot {
 	s := &Snapshot{
-		seq: f.Seq, ordered: slices.Clone(f.Clusters), roles: map[uuid.UUID]map[uuid.UUID][]Role{},
+		seq: f.Seq, ordered: slices.Clone(f.Clusters), roles: userGrants{},
 		operators: map[uuid.UUID]bool{}, revoked: map[string]time.Time{}, cells: map[string]*Cell{}, plans: map[string]*Plan{},
 		issuers: map[uuid.UUID][]*Issuer{}, cutoffs: indexCutoffs(f.Cutoffs),
 	}
@@ -144,11 +144,10 @@ func Compose(f Facts) *Snapshot {
 		setHash(k.Hash, k)
 	}
 	for _, g := range f.Grants {
-		if s.roles[g.User] == nil {
-			s.roles[g.User] = map[uuid.UUID][]Role{}
-		}
-		s.roles[g.User][g.Cluster] = g.Roles
+		others := slices.DeleteFunc(s.roles[g.User], func(earlier Grant) bool { return earlier.Cluster == g.Cluster })
+		s.roles[g.User] = append(others, g)
 	}
+	s.roles.sort()
 	for _, u := range f.Operators {
 		s.operators[u] = true
 	}

@@ -20,7 +20,7 @@ type catalogue struct {
 	plans     map[string]*Plan
 	clusters  map[uuid.UUID]clusterRow
 	operators map[uuid.UUID]bool
-	roles     map[uuid.UUID]map[uuid.UUID][]Role // user, cluster
+	roles     userGrants
 	keys      map[uuid.UUID]keyRow
 	revoked   map[string]time.Time
 	issuers   map[uuid.UUID]*Issuer // active ones
@@ -28,8 +28,6 @@ type catalogue struct {
 	domains   map[string]uuid.UUID // verified custom domains and their clusters
 
 	restrictedKeys map[uuid.UUID]restrictedGrant
-
-	raw rawRows // the unparsed rows; nil without a snapshot file
 }
 
 type tenantRow struct {
@@ -53,7 +51,7 @@ type clusterRow struct {
 }
 
 type keyRow struct {
-	key     Key // without its cluster
+	key     *Key // shared with the snapshot once it has its Cluster
 	cluster uuid.UUID
 }
 
@@ -137,54 +135,51 @@ func newQueries(ch *changes) (*catalogue, queryList) {
 	c := &catalogue{
 		tenants: map[uuid.UUID]tenantRow{}, cells: map[string]*Cell{}, plans: map[string]*Plan{},
 		clusters: map[uuid.UUID]clusterRow{}, operators: map[uuid.UUID]bool{},
-		roles: map[uuid.UUID]map[uuid.UUID][]Role{}, keys: map[uuid.UUID]keyRow{}, revoked: map[string]time.Time{},
+		roles: userGrants{}, keys: map[uuid.UUID]keyRow{}, revoked: map[string]time.Time{},
 		issuers: map[uuid.UUID]*Issuer{}, cutoffs: map[uuid.UUID]Cutoff{}, domains: map[string]uuid.UUID{},
 		restrictedKeys: map[uuid.UUID]restrictedGrant{},
 	}
 	var b queryList
-	queue(&b, ch, sqlTenants, "id", ch.tenants, c.scanTenant)
-	queue(&b, ch, sqlCells, "slug", ch.cells, c.scanCell)
-	queue(&b, ch, sqlPlans, "code", ch.plans, c.scanPlan)
-	queue(&b, ch, sqlClusters, "id", ch.clusters, c.scanCluster)
-	queue(&b, ch, sqlOperators, "id", ch.users, c.scanOperator)
-	queue(&b, ch, sqlRoles, "user_id", ch.roles, c.scanRole)
-	queue(&b, ch, sqlKeys, "id", ch.keys, c.scanKey)
-	queue(&b, ch, sqlRestrictedKeys, "id", ch.keys, c.scanRestrictedKey)
-	queue(&b, ch, sqlRevoked, "jti", ch.sessions, c.scanRevoked)
-	queue(&b, ch, sqlIssuers, "id", ch.issuers, c.scanIssuer)
-	queue(&b, ch, sqlCutoffs, "id", ch.cutoffs, c.scanCutoff)
-	queue(&b, ch, sqlDomains, "name", ch.domains, c.scanDomain)
+	queue(&b, ch, sqlTenants, "tenant", "id", ch.tenants, c.scanTenant)
+	queue(&b, ch, sqlCells, "cell", "slug", ch.cells, c.scanCell)
+	queue(&b, ch, sqlPlans, "plan", "code", ch.plans, c.scanPlan)
+	queue(&b, ch, sqlClusters, "cluster", "id", ch.clusters, c.scanCluster)
+	queue(&b, ch, sqlOperators, "user", "id", ch.users, c.scanOperator)
+	queue(&b, ch, sqlRoles, "role", "user_id", ch.roles, c.scanRole)
+	queue(&b, ch, sqlKeys, "key", "id", ch.keys, c.scanKey)
+	queue(&b, ch, sqlRestrictedKeys, "key", "id", ch.keys, c.scanRestrictedKey)
+	queue(&b, ch, sqlRevoked, "session", "jti", ch.sessions, c.scanRevoked)
+	queue(&b, ch, sqlIssuers, "issuer", "id", ch.issuers, c.scanIssuer)
+	queue(&b, ch, sqlCutoffs, "cutoff", "id", ch.cutoffs, c.scanCutoff)
+	queue(&b, ch, sqlDomains, "domain", "name", ch.domains, c.scanDomain)
 	return c, b
 }
 
-// fetch reads the rows that ch names in one round trip, or two on a statement's first use on a connection. With keep, it
-// also saves them unparsed.
-func fetch(ctx context.Context, tx pgx.Tx, ch *changes, keep bool, onRow func()) (*catalogue, error) {
-	c, asked := newQueries(ch)
-	if len(asked) == 0 {
-		return c, nil
-	}
-	if keep {
-		c.raw = rawRows{}
-	}
+// fetch reads the rows that ch names in one round trip, or two on a statement's first use on a connection. It reserves room
+// for as many as expected has, which may be nil.
+func fetch(ctx context.Context, tx pgx.Tx, ch *changes, expected rawRows, onRow func()) (rawRows, error) {
+	_, asked := newQueries(ch)
+	found := rawRows{}
 	var b pgx.Batch
 	for _, q := range asked {
-		q.send(&b, c.raw, onRow)
+		found[q.sql] = expected[q.sql].emptyLike()
+		q.send(&b, found[q.sql], onRow)
 	}
 	if err := tx.SendBatch(ctx, &b).Close(); err != nil {
 		return nil, fmt.Errorf("read catalogue: %w", err)
 	}
-	return c, nil
+	return found, nil
 }
 
-// restore builds the whole catalogue from saved rows.
-func restore(raw rawRows) (*catalogue, error) {
-	c, asked := newQueries(&changes{all: true})
+// parse returns a catalogue of the rows that ch names.
+func (r rawRows) parse(ch *changes) (*catalogue, error) {
+	c, asked := newQueries(ch)
 	for _, q := range asked {
-		if err := q.replay(raw); err != nil {
+		if err := q.parse(r); err != nil {
 			return nil, err
 		}
 	}
+	c.roles.sort()
 	return c, nil
 }
 
@@ -286,22 +281,19 @@ func (c *catalogue) scanRole(rows pgx.Rows) error {
 	if err := rows.Scan(&user, &cluster, &name); err != nil {
 		return err
 	}
-	if c.roles[user] == nil {
-		c.roles[user] = map[uuid.UUID][]Role{}
-	}
 	if role := ParseRole(name); role != RoleNone {
-		c.roles[user][cluster] = append(c.roles[user][cluster], role)
+		c.roles[user] = append(c.roles[user], Grant{user, cluster, []Role{role}})
 	}
 	return nil
 }
 
 func (c *catalogue) scanKey(rows pgx.Rows) error {
-	var r keyRow
+	r := keyRow{key: new(Key)}
 	var hash []byte
 	var scopes []string
 	var notBefore, expiresAt *time.Time
 	var cidrs []netip.Prefix
-	k := &r.key
+	k := r.key
 	var requests, requestsBurst, messages, messagesBurst *float64
 	err := rows.Scan(&k.ID, &r.cluster, &hash, &k.PublicID, &k.Name, &scopes, &notBefore, &expiresAt, &cidrs,
 		&requests, &requestsBurst, &messages, &messagesBurst, &k.LimitedAs)

@@ -11,7 +11,7 @@ const absentColumn = 0
 
 // upgrade adapts the rows of a snapshot file from an earlier release to today's statements, so that an upgraded gateway
 // starts while the control database is down. A statement may gain plain columns at the end of its select list, and a
-// statement listed in grants may be new. Any other difference is left for restore to reject.
+// statement listed in grants may be new. Any other difference is left for parse to reject.
 func (r rawRows) upgrade() error {
 	_, queries := newQueries(&changes{all: true})
 	for _, q := range queries {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"weak"
 
 	"github.com/valyala/fasthttp"
 
@@ -26,7 +27,7 @@ type corsPolicy struct {
 
 // originIndex holds the CORS origins of all clusters of one snapshot.
 type originIndex struct {
-	snapshot *plans.Snapshot
+	snapshot weak.Pointer[plans.Snapshot] // a replaced one must not stay in memory
 	origins  map[string]bool
 }
 
@@ -44,8 +45,8 @@ func (p *corsPolicy) allowsOrigin(ex *exchange) bool {
 		return false
 	}
 	index := p.origins.Load()
-	if snap := p.book.Snapshot(); index == nil || index.snapshot != snap {
-		index = &originIndex{snapshot: snap, origins: map[string]bool{}}
+	if snap := p.book.Snapshot(); index == nil || index.snapshot.Value() != snap {
+		index = &originIndex{snapshot: weak.Make(snap), origins: map[string]bool{}}
 		for _, c := range snap.Clusters() {
 			for _, origin := range c.CORSOrigins {
 				index.origins[origin] = true

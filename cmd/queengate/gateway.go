@@ -45,7 +45,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	p := newProcess(log, c)
 	defer func() { ended = errors.Join(ended, p.close()) }()
 
-	o := gatewayOptions{log: log}
+	o := gatewayOptions{log: log, ownsHeap: true}
 	if o.key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal())); err != nil {
 		return usageError{fmt.Errorf("gateway.cell_key = redacted: %w", err)}
 	}
@@ -85,6 +85,9 @@ type gatewayOptions struct {
 	// cacheControlData also keeps plans, keys and certificates in dir, for a start without the control database.
 	// `up` cannot start without it anyway.
 	cacheControlData bool
+
+	// ownsHeap lets the gateway set GOGC. Under `up`, the broker does.
+	ownsHeap bool
 }
 
 // gateway is a gateway being assembled.
@@ -103,6 +106,9 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	g := &gateway{process: p, options: o}
 	if err := g.newProxy(); err != nil {
 		return err
+	}
+	if o.ownsHeap {
+		limitHeapGrowth(g.book)
 	}
 	if err := g.book.Load(ctx); err != nil {
 		return fmt.Errorf("postgres.control_dsn: %w", err)

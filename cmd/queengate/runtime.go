@@ -4,6 +4,8 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+
+	"github.com/queengate/queengate/plans"
 )
 
 // heapGrowth is how far the heap may grow between collections, in percent. What lives long here is small beside what a
@@ -14,6 +16,37 @@ func growHeap() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(heapGrowth)
 	}
+}
+
+// A gateway's cache of clusters and keys does live long. Beyond manyClusters, the heap's growth falls in proportion, down to
+// minHeapGrowth, so that the garbage allowed for the cache stays at about 60 MiB.
+const (
+	manyClusters  = 6_000
+	minHeapGrowth = 25
+	// loadHeapGrowth applies while the cache is empty or has expired, because the next load can have any size.
+	loadHeapGrowth = 75
+)
+
+// limitHeapGrowth keeps GOGC in step with the size of the cache. Call it before the cache is loaded.
+func limitHeapGrowth(book *plans.Book) {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	current := loadHeapGrowth
+	debug.SetGCPercent(current)
+	book.OnChange(func(_, next *plans.Snapshot) {
+		if growth := heapGrowthFor(len(next.Clusters())); growth != current { // setting it stops the world
+			current = growth
+			debug.SetGCPercent(growth)
+		}
+	})
+}
+
+func heapGrowthFor(clusters int) int {
+	if clusters == 0 {
+		return loadHeapGrowth
+	}
+	return max(minHeapGrowth, heapGrowth*manyClusters/max(clusters, manyClusters))
 }
 
 // Where there are few CPUs a process that is a gateway and nothing else runs three goroutines of each at once, up to

@@ -27,7 +27,7 @@ var controlLists = []string{
 	"/audit", "/audit?tenant=t5000", "/audit?action=plan_changed", "/audit?q=nothing",
 }
 
-// control measures the admin API on a system of its own, so that its clusters do not weigh on the other groups.
+// control measures the admin API and a large gateway on systems of their own, so that their clusters do not weigh on the other groups.
 func (w *world) control() group {
 	with := func(ctx context.Context, f func(controlSystem) error) error {
 		up, err := launch.Up(ctx, w.bin, filepath.Join(filepath.Dir(w.data), "control"), nil)
@@ -37,7 +37,14 @@ func (w *world) control() group {
 		defer up.Kill()
 		return errors.Join(f(controlSystem{up.Credentials}), up.Stop(ctx))
 	}
+	filled := false
 	measure := func(ctx context.Context, d time.Duration) (out sample, err error) {
+		if !filled {
+			if err := with(ctx, func(s controlSystem) error { return s.fill(ctx) }); err != nil {
+				return out, err
+			}
+			filled = true
+		}
 		err = with(ctx, func(s controlSystem) (err error) {
 			out.figures, err = s.measure(ctx, d)
 			return err
@@ -46,8 +53,10 @@ func (w *world) control() group {
 	}
 	return group{
 		name: "control", alone: true,
-		prepare: func(ctx context.Context) error { return with(ctx, func(s controlSystem) error { return s.fill(ctx) }) },
-		cases:   []kase{{"admin-api", fmt.Sprintf("%d clusters on one plan, 95th percentiles", controlClusters), measure}},
+		cases: []kase{
+			{"admin-api", fmt.Sprintf("%d clusters on one plan, 95th percentiles", controlClusters), measure},
+			{"large-gateway", fmt.Sprintf("a gateway with %d clusters, each with a tenant, an admin and two keys", largeGatewayClusters), w.largeGateway},
+		},
 	}
 }
 

@@ -208,13 +208,20 @@ func releasedDataOpens(t *testing.T, rel release) {
 	}
 }
 
-func TestReleasedGatewaySnapshotOpens(t *testing.T) { forReleases(t, 1, releasedGatewaySnapshotOpens) }
+func TestReleasedGatewaySnapshotOpens(t *testing.T) {
+	forReleases(t, 1, func(t *testing.T, rel release) { gatewaySnapshotOpens(t, rel.server(), stack.Binary(t)) })
+}
 
-func releasedGatewaySnapshotOpens(t *testing.T, rel release) {
+// A rollback must also work during an outage of the control database.
+func TestReleaseOpensTodaysGatewaySnapshot(t *testing.T) {
+	forReleases(t, 7, func(t *testing.T, rel release) { gatewaySnapshotOpens(t, stack.Binary(t), rel.server()) })
+}
+
+func gatewaySnapshotOpens(t *testing.T, writer, reader string) {
 	dir, gatewayDir := testkit.ScratchDir(t), t.TempDir()
-	s := startRelease(t, rel.server(), dir)
+	s := startRelease(t, writer, dir)
 	c := s.newCluster(t, `{"max_batch_items":1}`)
-	old, _ := startGatewayOf(t, rel.server(), s, dir, gatewayDir)
+	old, _ := startGatewayOf(t, writer, s, dir, gatewayDir)
 	testkit.Eventually(t, time.Minute, "the snapshot file is written", func() bool {
 		_, err := os.Stat(filepath.Join(gatewayDir, "control.book"))
 		return err == nil
@@ -223,7 +230,7 @@ func releasedGatewaySnapshotOpens(t *testing.T, rel release) {
 	s.stop(t)
 
 	// Without a database, only the file can supply the key, its scopes and the override.
-	_, url := startGatewayOf(t, stack.Binary(t), s, dir, gatewayDir)
+	_, url := startGatewayOf(t, reader, s, dir, gatewayDir)
 	const twoItems = `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`
 	for credential, want := range map[string]int{c.produce: 413, c.read: 403, "qk_unknown": 401} {
 		if r := plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+credential, twoItems); r.status != want {
