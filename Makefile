@@ -290,13 +290,16 @@ rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
 	cd test/reliability && go run ./cmd/rel kafka $(ARGS)
 
-rel-recovery: $(TS)/dist/.built bin/celery/.packages ## what each fault costs SDK workers and Kafka clients, as a table (needs root); ARGS="-faults redis" selects some
-	@scripts/need.sh postgres redis haproxy node20 python kafka
-	cd test/reliability && go run ./cmd/rel recovery $(ARGS)
+# pg_upgrade can reject a minor release that is newer than its own, so both versions come from the same source.
+WITH_TWO_MAJORS = $(if $(if $(findstring -faults,$(ARGS)),$(findstring upgrade,$(ARGS)),all),scripts/with-postgres.sh 17 scripts/with-postgres.sh 15)
+
+rel-recovery: $(TS)/dist/.built bin/celery/.packages ## what each fault costs SDK workers and Kafka clients, as a table (needs root and micromamba); ARGS="-faults redis" selects some
+	@scripts/need.sh postgres redis haproxy node20 python kafka patroni
+	$(WITH_TWO_MAJORS) go -C test/reliability run ./cmd/rel recovery $(ARGS)
 
 rel-compare: $(TS)/dist/.built bin/celery/.packages ## the figures of that table that got worse since the last release; OLD and NEW name other commits
-	@scripts/need.sh postgres redis haproxy node20 python kafka
-	OLD="$(OLD)" NEW="$(NEW)" scripts/compare-recovery.sh $(ARGS)
+	@scripts/need.sh postgres redis haproxy node20 python kafka patroni
+	OLD="$(OLD)" NEW="$(NEW)" $(WITH_TWO_MAJORS) scripts/compare-recovery.sh $(ARGS)
 
 rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
 	@scripts/need.sh postgres redis faketime

@@ -33,6 +33,7 @@ has() {
 	uwsgi) command -v uwsgi_python3 >/dev/null ;; # forks without running Python's hooks
 	chromium) command -v "${CHROMIUM_BIN:-chromium-headless-shell}" chromium chromium-browser google-chrome >/dev/null ;;
 	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
+	patroni) command -v patroni >/dev/null && command -v etcd >/dev/null && /usr/bin/python3 -c 'import etcd' 2>/dev/null ;;
 	kafka) command -v kcat >/dev/null && /usr/bin/python3 -c 'import confluent_kafka' 2>/dev/null ;; # librdkafka's clients
 	java) command -v javac >/dev/null && command -v mvn >/dev/null ;; # Kafka's official client
 	systemd) command -v systemd-analyze >/dev/null ;; # checks the units
@@ -58,6 +59,7 @@ packages() {
 	python-lint) echo "python3-aiohttp flake8 mypy" ;;
 	uwsgi) echo "uwsgi-core uwsgi-plugin-python3" ;;
 	chromium) echo "chromium-headless-shell" ;;
+	patroni) echo "patroni etcd-server python3-etcd" ;;
 	kafka) echo "kcat python3-confluent-kafka" ;;
 	java) echo "default-jdk-headless maven" ;;
 	promtool) echo "prometheus" ;;

@@ -42,6 +42,6 @@ jobs:
       - uses: dtolnay/rust-toolchain@stable
         if: matrix.command == '.ci/run all platforms'
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.command == '.ci/run all platforms'
+        if: matrix.command == '.ci/run all platforms' || matrix.command == '.ci/run all reliability'
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}

@@ -17,7 +17,7 @@ import (
 type Broker struct {
 	Name    string  // br1…
 	Addr    string  // where it serves
-	PG      []*Link // to the primary and, if there is one, to the standby
+	PG      []*Link // to the primary and each standby
 	Mesh    []*Link // to every other broker, in their order
 	Gate    *Link   // from the gateways, nil without any
 	Spool   *Volume // where it keeps what PostgreSQL cannot take; nil without one
@@ -69,10 +69,7 @@ func (b *Broker) place() error {
 		return err
 	}
 	b.meshAddr = fmt.Sprintf("127.0.0.1:%d", port)
-	for _, pg := range []*Postgres{b.lab.Primary, b.lab.Standby} {
-		if pg == nil {
-			continue
-		}
+	for _, pg := range b.lab.servers() {
 		link, err := newLink(b.Name+"-"+pg.Name, pg.addr())
 		if err != nil {
 			return err

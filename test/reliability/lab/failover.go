@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,11 +14,20 @@ import (
 )
 
 // Current is the server that is the primary now.
-func (l *Lab) Current() *Postgres {
-	if l.promoted {
-		return l.Standby
+func (l *Lab) Current() *Postgres { return cmp.Or(l.successor, l.Primary) }
+
+// Control is the server that has the control database now.
+func (l *Lab) Control() *Postgres { return cmp.Or(l.controlServer, l.Current()) }
+
+// servers lists those that can be the cell's primary.
+func (l *Lab) servers() []*Postgres {
+	switch {
+	case l.Patroni != nil:
+		return l.Patroni.members
+	case l.Standby != nil:
+		return []*Postgres{l.Primary, l.Standby}
 	}
-	return l.Primary
+	return []*Postgres{l.Primary}
 }
 
 // Lossy reports whether a failover may lose commits.
@@ -29,7 +39,7 @@ func (l *Lab) CutReplication() { l.replication.Set(Weather{Cut: true}) }
 // Promote makes the standby the primary. The old one must be gone.
 func (l *Lab) Promote(ctx context.Context) error {
 	switch {
-	case l.Standby == nil || l.promoted:
+	case l.Standby == nil || l.successor != nil:
 		return errors.New("there is no standby to promote")
 	case l.Primary.Alive():
 		return errors.New("the old primary is alive: two would be written to")
@@ -37,7 +47,7 @@ func (l *Lab) Promote(ctx context.Context) error {
 	if err := l.Standby.Promote(ctx); err != nil {
 		return err
 	}
-	l.promoted = true
+	l.successor = l.Standby
 	return l.Standby.Ready(ctx)
 }
 

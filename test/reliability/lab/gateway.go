@@ -151,8 +151,8 @@ func (g *Gateway) place() error {
 		}
 		*addr = fmt.Sprintf("127.0.0.1:%d", port)
 	}
-	for _, port := range g.lab.ports() {
-		link, err := newLink(g.Name+"-control", fmt.Sprintf("127.0.0.1:%d", port))
+	for _, pg := range g.lab.servers() {
+		link, err := newLink(g.Name+"-control", pg.addr())
 		if err != nil {
 			return err
 		}
@@ -171,6 +171,9 @@ func (g *Gateway) environment() []string {
 	ports := make([]int, len(g.Control))
 	for i, l := range g.Control {
 		ports[i] = l.Port()
+	}
+	if own := g.lab.controlServer; own != nil {
+		ports = []int{own.Port}
 	}
 	env := []string{
 		"QUEENGATE_HTTP=" + g.Addr, "QUEENGATE_HTTPS=" + g.Secure, "QUEENGATE_OPS=" + g.ops,
@@ -265,14 +268,6 @@ func (g *Gateway) free() {
 	}
 }
 
-// ports are those of all servers, past the links of the brokers.
-func (l *Lab) ports() []int {
-	if l.Standby == nil {
-		return []int{l.Primary.Port}
-	}
-	return []int{l.Primary.Port, l.Standby.Port}
-}
-
 // Ready waits until the gateway says that it serves.
 func (g *Gateway) Ready(ctx context.Context) error {
 	return g.await(ctx, g.Name, "http://"+g.ops+"/readyz")
@@ -288,7 +283,7 @@ func (l *Lab) bootstrap(ctx context.Context) error {
 		}
 		b.Gate, urls[i] = link, "http://"+link.Addr()
 	}
-	cmd := l.product([]string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Primary.Port)}, "bootstrap", "--tenant", "rel", "--cluster", "rel",
+	cmd := l.product([]string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Control().Port)}, "bootstrap", "--tenant", "rel", "--cluster", "rel",
 		"--cell", cellName, "--plan", plan, "--base-url", strings.Join(urls, ","))
 	out, err := cmd.Output()
 	if err != nil {

@@ -50,6 +50,10 @@ type Config struct {
 
 	FakeClock      bool // PostgreSQL runs under libfaketime; see Faketime
 	PostgresVolume bool // the primary's data is on a volume of its own; see CanMount
+
+	Patroni       bool // Patroni runs three servers; not with Standby or the options of the primary
+	ControlServer bool // the control database has a server of its own, which gateways reach without links
+	MajorUpgrade  bool // PostgreSQL has a version that can be upgraded
 }
 
 // Lab is a system that runs. Its methods are for one goroutine, the links and processes in it for any.
@@ -61,6 +65,7 @@ type Lab struct {
 	Redis    *Redis    // nil when gateways have none
 	Balancer *Balancer // nil unless configured, and so is
 	Second   *SecondCell
+	Patroni  *Patroni // nil unless configured
 
 	cfg   Config
 	dir   string
@@ -71,8 +76,11 @@ type Lab struct {
 	cell        *cell                    // nil without gateways
 	before      map[string]hist.RestNote // what processes held before a storm; see AtRest
 	kafkaPort   int                      // of the balancer; 0 without Kafka
-	promoted    bool                     // the standby is the primary
 	idle        chan session             // see control
+
+	successor     *Postgres   // the cell's primary after a promotion or a move
+	controlServer *Postgres   // nil if the cell's database is also the control database
+	further       []*Postgres // see startServer
 
 	mu     sync.Mutex // guards broken
 	broken error
@@ -88,7 +96,12 @@ func Up(ctx context.Context, rec *hist.Writer, cfg Config) (*Lab, context.Contex
 }
 
 func (l *Lab) up(ctx context.Context) (err error) {
-	if l.pgbin, err = binaries(); err != nil {
+	if l.cfg.MajorUpgrade {
+		l.pgbin, err = majorBinaries(oldMajor)
+	} else {
+		l.pgbin, err = binaries()
+	}
+	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Join(l.dir, "log"), 0o755); err != nil {
@@ -126,6 +139,9 @@ func (l *Lab) up(ctx context.Context) (err error) {
 
 // postgres starts the primary and, if wanted, its standby.
 func (l *Lab) postgres(ctx context.Context) (err error) {
+	if l.cfg.Patroni {
+		return l.startPatroni(ctx)
+	}
 	if l.Primary, err = l.newPostgres("pg1"); err != nil {
 		return err
 	}
@@ -192,12 +208,19 @@ func dsn(ports ...int) string {
 	return s
 }
 
-// migrate makes the database and its schema.
-func (l *Lab) migrate(ctx context.Context) error {
+// migrate makes the databases and their schemas.
+func (l *Lab) migrate(ctx context.Context) (err error) {
 	if err := l.Primary.Exec(ctx, "CREATE DATABASE "+database); err != nil {
 		return err
 	}
-	return l.once(ctx, "migrate", []string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Primary.Port)}, "migrate")
+	env := []string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Primary.Port)}
+	if l.cfg.ControlServer {
+		if l.controlServer, err = l.startServer(ctx, "pg-control"); err != nil {
+			return err
+		}
+		env = append(env, "QUEENGATE_POSTGRES_CONTROL_DSN="+dsn(l.controlServer.Port))
+	}
+	return l.once(ctx, "migrate", env, "migrate")
 }
 
 // once runs the product's binary to its end.
@@ -256,14 +279,14 @@ func (l *Lab) Down() error {
 	}
 	if l.Second != nil {
 		err = errors.Join(err, l.Second.stop(syscall.SIGKILL, 5*time.Second))
-		if p := l.Second.Postgres; p != nil {
-			err = errors.Join(err, p.stop(syscall.SIGINT, 15*time.Second))
-		}
 	}
 	if l.Redis != nil {
 		err = errors.Join(err, l.Redis.stop(syscall.SIGTERM, 5*time.Second))
 	}
-	for _, p := range []*Postgres{l.Standby, l.Primary} {
+	if l.Patroni != nil {
+		err = errors.Join(err, l.Patroni.down())
+	}
+	for _, p := range append(l.further, l.Standby, l.Primary) {
 		if p != nil {
 			err = errors.Join(err, p.stop(syscall.SIGINT, 15*time.Second))
 		}

@@ -44,7 +44,7 @@ const pieceBytes = 32 << 10
 type Link struct {
 	Name string
 
-	target  string
+	target  atomic.Pointer[string]
 	far     time.Duration // how far away the target always is, each way
 	ln      net.Listener
 	running sync.WaitGroup
@@ -70,9 +70,10 @@ func newFarLink(name, target string, far time.Duration) (*Link, error) {
 		return nil, fmt.Errorf("open the link %s: %w", name, err)
 	}
 	l := &Link{
-		Name: name, target: target, far: far, ln: ln, changed: make(chan struct{}), conns: map[*net.TCPConn]struct{}{},
+		Name: name, far: far, ln: ln, changed: make(chan struct{}), conns: map[*net.TCPConn]struct{}{},
 		dice: rand.New(rand.NewPCG(uint64(len(name)), 1)),
 	}
+	l.target.Store(&target)
 	l.running.Go(l.accept)
 	return l, nil
 }
@@ -158,7 +159,7 @@ func (l *Link) serve(near *net.TCPConn) {
 		return
 	}
 	defer l.forget(near)
-	c, err := net.DialTimeout("tcp", l.target, 2*time.Second)
+	c, err := net.DialTimeout("tcp", *l.target.Load(), 2*time.Second)
 	if err != nil {
 		abort(near) // nobody listens there: to who dialled, a reset
 		return

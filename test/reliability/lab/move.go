@@ -10,16 +10,7 @@ import (
 
 // startSecondDatabase gives the second cell a server of its own, so that each side of a move can fail alone.
 func (c *SecondCell) startSecondDatabase(ctx context.Context) (err error) {
-	if c.Postgres, err = c.lab.newPostgres("pg-second"); err != nil {
-		return err
-	}
-	if err := c.Postgres.Init(ctx); err != nil {
-		return err
-	}
-	if err := c.Postgres.Start(ctx); err != nil {
-		return err
-	}
-	if err := c.Postgres.Exec(ctx, "CREATE DATABASE "+database); err != nil {
+	if c.Postgres, err = c.lab.startServer(ctx, "pg-second"); err != nil {
 		return err
 	}
 	c.dsn = dsn(c.Postgres.Port)

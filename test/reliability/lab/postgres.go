@@ -95,39 +95,57 @@ func (l *Lab) newPostgres(name string) (*Postgres, error) {
 		return nil, err
 	}
 	home := filepath.Join(l.dir, name)
-	if err := os.Mkdir(home, 0o700); err != nil {
+	if err := mkdirFor(account, home); err != nil {
 		return nil, err
-	}
-	if account != nil {
-		if err := os.Chown(home, int(account.Uid), int(account.Gid)); err != nil {
-			return nil, err
-		}
 	}
 	return &Postgres{Name: name, Port: port, lab: l, data: filepath.Join(home, "data"), account: account, clock: fakeClock{file: filepath.Join(home, "clock")}}, nil
 }
 
+func mkdirFor(account *syscall.Credential, dir string) error {
+	if err := os.Mkdir(dir, 0o700); err != nil || account == nil {
+		return err
+	}
+	return os.Chown(dir, int(account.Uid), int(account.Gid))
+}
+
+// home is the account's folder, which holds the data folder.
+func (p *Postgres) home() string { return filepath.Dir(p.data) }
+
 // command is a program of PostgreSQL, run as the account.
 func (p *Postgres) command(ctx context.Context, program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, filepath.Join(p.lab.pgbin, program), args...)
+	return p.asAccount(exec.CommandContext(ctx, filepath.Join(p.lab.pgbin, program), args...))
+}
+
+func (p *Postgres) asAccount(cmd *exec.Cmd) *exec.Cmd {
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
-	if p.account != nil {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: p.account}
-	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: p.account}
 	return cmd
 }
 
 // run runs a program of PostgreSQL to its end.
 func (p *Postgres) run(ctx context.Context, program string, args ...string) error {
-	if out, err := p.command(ctx, program, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s of %s: %w: %s", program, p.Name, err, strings.TrimSpace(string(out)))
+	return p.complete(p.command(ctx, program, args...))
+}
+
+// complete runs a command, and puts its output into the error if it fails.
+func (p *Postgres) complete(cmd *exec.Cmd) error {
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s of %s: %w: %s", filepath.Base(cmd.Path), p.Name, err, strings.TrimSpace(string(out)))
 	}
 	return nil
 }
 
+// psql runs SQL in the product's database.
+func (p *Postgres) psql(ctx context.Context, sql string) error {
+	return p.run(ctx, "psql", "-X", "-c", sql, dsn(p.Port))
+}
+
 // Init makes an empty cluster. Its files are not synced.
-func (p *Postgres) Init(ctx context.Context) error {
-	return p.run(ctx, "initdb", "-D", p.data, "-U", database, "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "--no-instructions")
+func (p *Postgres) Init(ctx context.Context) error { return p.initdb(ctx, p.data) }
+
+func (p *Postgres) initdb(ctx context.Context, dir string, flags ...string) error {
+	return p.run(ctx, "initdb", append(flags, "-D", dir, "-U", database, "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "--no-instructions")...)
 }
 
 // settings are those of a small server that keeps every promise about its disk.
@@ -221,6 +239,32 @@ func (p *Postgres) Query(ctx context.Context, query string, args ...any) (string
 		return "", fmt.Errorf("query %s: %w", p.Name, err)
 	}
 	return s, nil
+}
+
+// awaitTrue repeats a query in a database until it returns true.
+func (p *Postgres) awaitTrue(ctx context.Context, name, query string) error {
+	return poll(ctx, query+" on "+p.Name, func() (result bool) {
+		c, err := p.Connect(ctx, name)
+		if err != nil {
+			return false
+		}
+		defer func() { _ = c.Close(context.WithoutCancel(ctx)) }()
+		return c.QueryRow(ctx, query).Scan(&result) == nil && result
+	})
+}
+
+// poll waits up to two minutes for a condition.
+func poll(ctx context.Context, what string, condition func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for !condition() {
+		select {
+		case <-time.After(time.Second / 2):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for %s: %w", what, context.Cause(ctx))
+		}
+	}
+	return nil
 }
 
 // Clone makes this server a streaming standby of another, which runs, and gives it its name there.

@@ -112,7 +112,7 @@ func (c *SecondCell) Reported(ctx context.Context, up int) (bool, string) {
 
 // NewOperatorKey returns a key for the admin API with all scopes.
 func (l *Lab) NewOperatorKey() (string, error) {
-	out, err := l.product([]string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Primary.Port)}, "operator", "--email", "operator@rel.test", "--key", "rel").Output()
+	out, err := l.product([]string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Control().Port)}, "operator", "--email", "operator@rel.test", "--key", "rel").Output()
 	if err != nil {
 		return "", fmt.Errorf("create an operator: %w", err)
 	}

@@ -151,7 +151,7 @@ const sessions = 4
 // was used last, and answers.
 func (l *Lab) control(ctx context.Context, use func(*pgx.Conn) error) error {
 	var s session
-	for at := l.Current(); s.Conn == nil; {
+	for at := l.Control(); s.Conn == nil; {
 		select {
 		case s = <-l.idle:
 			if s.at != at || s.Ping(ctx) != nil {

@@ -46,8 +46,12 @@ func changes(before, after *Result) []change {
 			}))
 		}
 	}
+	for _, a := range alarms {
+		all = append(all, both("False alarms: "+string(a), 0, func(r *Result) figure { return figure{r.alarms[a], r.alarms != nil} }))
+	}
 	oneIf := map[bool]int{true: 1}
 	return append(all,
+		both("Refused pushes", 0, func(r *Result) figure { return figure{r.refused, true} }),
 		both("Jobs still waiting", 0, func(r *Result) figure { return figure{r.waiting, true} }),
 		both("Runs with late buffering", 0, func(r *Result) figure { return figure{oneIf[r.lateBuffering], true} }),
 		both("Runs that did not recover", 0, func(r *Result) figure { return figure{oneIf[!r.recovered], true} }),

@@ -25,6 +25,7 @@ func TestCompareListsEveryFigureThatGotWorse(t *testing.T) {
 			healthy(taking(time.Minute)), healthy(func(r *Result) { r.kafkaTime = 45 * time.Second }), "Time to normal for Kafka, s | 0 | 45 | worse", false,
 		},
 		"waiting":     {healthy(), healthy(func(r *Result) { r.waiting = 2 }), "Jobs still waiting | 0 | 2 | worse", false},
+		"refusals":    {healthy(), healthy(func(r *Result) { r.refused = 2 }), "Refused pushes | 0 | 2 | worse", false},
 		"buffering":   {healthy(), healthy(func(r *Result) { r.lateBuffering = true }), "Runs with late buffering | 0 | 1 | worse", false},
 		"no recovery": {healthy(), healthy(func(r *Result) { r.recovered = false }), "Runs that did not recover | 0 | 1 | worse", false},
 		"new feature": {healthy(withoutDelayed), healthy(), "", true},
@@ -37,6 +38,9 @@ func TestCompareListsEveryFigureThatGotWorse(t *testing.T) {
 	}
 	for _, v := range violations {
 		cases[string(v)] = comparison{healthy(), healthy(with(v, orderedMessages)), string(v) + ": ordered messages (go) | 0 | 1 | worse", false}
+	}
+	for _, a := range alarms {
+		cases[string(a)] = comparison{healthy(), healthy(claiming(a)), "False alarms: " + string(a) + " | 0 | 1 | worse", false}
 	}
 	for name, c := range cases {
 		want := "| f | " + c.row + " |\n"

@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/deploy/rel/lab"
 )
 
-// Fault is one row of the report. No fault may cause a violation.
+// Fault is one row of the report. No fault may cause a violation or an alarm.
 type Fault struct {
 	Name string
 
@@ -25,6 +25,7 @@ type Fault struct {
 
 	kafkaProducer object // settings that differ
 	slowProxy     bool   // workers connect through it
+	acceptsPushes bool   // no push that may be spooled is refused
 }
 
 const (
@@ -41,7 +42,7 @@ const (
 )
 
 // Faults lists all faults.
-var Faults = []Fault{
+var Faults = append([]Fault{
 	{Name: "outage", title: "PostgreSQL is unreachable for 25 s", inject: (*run).outage, symptom: bufferedPushes, limit: leaseLimit},
 	{
 		Name: "promotion", title: "The primary is killed, and its standby promoted 25 s later", config: lab.Config{Standby: lab.SyncStandby},
@@ -86,7 +87,7 @@ var Faults = []Fault{
 		Name: "takeover", title: "The only broker of a worker with an ordered batch loses PostgreSQL for 45 s", config: lab.Config{PinnedGateway: true},
 		inject: (*run).takeover, symptom: databaseAway, limit: quickLimit,
 	},
-}
+}, maintenance...)
 
 // cutDatabase resets all connections to PostgreSQL and refuses new ones, until restore is called.
 func (r *run) cutDatabase() (restore func()) {

@@ -75,6 +75,7 @@ type ledger struct {
 	executions []execution          // in the order of their starts
 	progress   map[string]time.Time // when a job of each sequence last finished
 	symptoms   map[string]time.Time // when each was last seen
+	repeatable int                  // the number of early executions whose jobs may run again
 }
 
 func newLedger() *ledger {
@@ -107,7 +108,7 @@ func (l *ledger) accept(id int) { l.update(id, func(j *job) { j.accepted = true 
 func (l *ledger) start(id int, c *consumer, attempt int) (_ job, repeat bool, finish func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	repeat = slices.ContainsFunc(l.executions, func(e execution) bool { return e.job == id && !e.consumer.mayRepeat })
+	repeat = slices.ContainsFunc(l.executions[l.repeatable:], func(e execution) bool { return e.job == id && !e.consumer.mayRepeat })
 	index := len(l.executions)
 	l.executions = append(l.executions, execution{job: id, consumer: c, attempt: attempt, start: time.Now(), repeat: repeat})
 	return l.jobs[id], repeat, func() {
@@ -122,6 +123,12 @@ func (l *ledger) allowRepeats(c *consumer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.mayRepeat = true
+}
+
+func (l *ledger) allowRepeatsOfStartedJobs() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.repeatable = len(l.executions)
 }
 
 func (l *ledger) count(matches func(job) bool) (n int) {

@@ -17,6 +17,8 @@ const notMeasured = "not measured"
 type Result struct {
 	outcomes map[workload]outcome // lacks the workloads that the server does not support
 	waiting  int                  // jobs still in a queue, timer or spool at the end
+	refused  int                  // pushes, if the fault must refuse none
+	alarms   map[alarm]int        // nil if the server is too old to raise any
 
 	recovered   bool
 	time        time.Duration // from the end of the fault to the last symptom
@@ -51,7 +53,7 @@ func Table(faults []Fault, results []*Result) string {
 	for _, v := range violations {
 		header = append(header, string(v))
 	}
-	header = append(header, "Time to normal, s", "For Kafka, s", "Last symptom")
+	header = append(header, "False alarms", "Time to normal, s", "For Kafka, s", "Last symptom")
 	rows := []string{tableRow(header...), "|---|" + strings.Repeat("---:|", len(header)-2) + "---|\n"}
 	for i, f := range faults {
 		cells := slices.Repeat([]string{notMeasured}, len(header)-1)
@@ -75,6 +77,11 @@ func (r *Result) cells() (cells []string) {
 		}
 		cells = append(cells, strconv.Itoa(n))
 	}
+	claims := figure{measured: r.alarms != nil}
+	for _, n := range r.alarms {
+		claims.value += n
+	}
+	cells = append(cells, claims.String())
 	for _, d := range []time.Duration{r.time, r.kafkaTime} {
 		if longest := patience - stableTime; !r.recovered && d >= min(r.time, longest) {
 			cells = append(cells, fmt.Sprint("over ", seconds(longest)))
@@ -99,6 +106,17 @@ func (f Fault) Check(r *Result) error {
 				missed = append(missed, fmt.Sprintf("%s: %d %s", strings.ToLower(string(v)), n, w))
 			}
 		}
+	}
+	if r.alarms == nil {
+		missed = append(missed, "false alarms were "+notMeasured)
+	}
+	for _, a := range alarms {
+		if n := r.alarms[a]; n > 0 {
+			missed = append(missed, fmt.Sprintf("%d %s claim a loss", n, a))
+		}
+	}
+	if r.refused > 0 {
+		missed = append(missed, fmt.Sprintf("%d pushes were refused", r.refused))
 	}
 	if r.waiting > 0 {
 		missed = append(missed, fmt.Sprintf("%d jobs are still waiting", r.waiting))

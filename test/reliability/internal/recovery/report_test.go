@@ -11,7 +11,7 @@ import (
 
 // healthy returns a result that passes, with some changes.
 func healthy(edits ...func(*Result)) *Result {
-	r := &Result{recovered: true, outcomes: map[workload]outcome{}}
+	r := &Result{recovered: true, outcomes: map[workload]outcome{}, alarms: map[alarm]int{}}
 	for _, k := range kinds {
 		r.outcomes[workload{k, "go"}] = outcome{accepted: 9, jobs: map[violation][]int{}}
 	}
@@ -25,6 +25,8 @@ func with(v violation, k kind) func(*Result) {
 	return func(r *Result) { r.outcomes[workload{k, "go"}].jobs[v] = []int{0} }
 }
 
+func claiming(a alarm) func(*Result) { return func(r *Result) { r.alarms[a]++ } }
+
 func taking(d time.Duration) func(*Result) { return func(r *Result) { r.time = d } }
 
 func withoutDelayed(r *Result) { delete(r.outcomes, workload{delayedJobs, "go"}) }
@@ -37,6 +39,9 @@ func TestEveryMissedExpectationFails(t *testing.T) {
 	}
 	edits := []func(*Result){
 		withoutDelayed, taking(2 * f.limit),
+		claiming(falseAlerts), claiming(falseEmails), claiming(falseAuditEntries),
+		func(r *Result) { r.alarms = nil },
+		func(r *Result) { r.refused = 1 },
 		func(r *Result) { r.waiting = 1 },
 		func(r *Result) { r.lateBuffering = true },
 		func(r *Result) { r.recovered = false },
@@ -54,8 +59,8 @@ func TestEveryMissedExpectationFails(t *testing.T) {
 
 func TestTableTellsZeroFromNotMeasured(t *testing.T) {
 	t.Parallel()
-	old := healthy(withoutDelayed, with(repeated, unorderedJobs), with(repeated, orderedMessages), taking(4*time.Second))
-	want := "| old | 9 | 9 | not measured | 9 | 9 | 0 | 2 | 0 | 0 | 0 | 0 | 0 | 4 | 0 | none |\n| failed |" + strings.Repeat(" not measured |", 15) + "\n"
+	old := healthy(withoutDelayed, with(repeated, unorderedJobs), with(repeated, orderedMessages), claiming(falseAlerts), claiming(falseEmails), taking(4*time.Second))
+	want := "| old | 9 | 9 | not measured | 9 | 9 | 0 | 2 | 0 | 0 | 0 | 0 | 0 | 2 | 4 | 0 | none |\n| failed |" + strings.Repeat(" not measured |", 16) + "\n"
 	if got := Table([]Fault{{title: "old"}, {title: "failed"}}, []*Result{old, nil}); !strings.HasSuffix(got, want) {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -36,6 +37,7 @@ type run struct {
 	log      *log.Logger
 	abort    context.CancelCauseFunc
 	queues   []string // that SDKs consume
+	alerts   firedAlerts
 
 	celeryCommand []string // nil if the SDK is too old
 	celery        process
@@ -73,6 +75,7 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 		"QUEENGATE_GATEWAY_DRAIN_DELAY": "0s",
 		"QUEENGATE_REDIS_BUDGET":        "1s", // the start of another fault's system must not look like a Redis outage
 	}
+	maps.Copy(cfg.Settings, f.config.Settings)
 	l, ctx, err := lab.Up(ctx, rec, cfg)
 	defer func() { err = errors.Join(err, l.Down(), l.Broken(), rec.Close()) }()
 	if err != nil {
@@ -101,6 +104,10 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 		r.processes.Wait()
 		r.http.CloseIdleConnections()
 	}()
+	hasAlarms, err := r.prepareAlarms(ctx)
+	if err != nil {
+		return nil, err
+	}
 	result, err := r.measure(ctx)
 	close(r.stopped)
 	r.load.Wait()
@@ -110,7 +117,10 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 	if err := r.countJobs(ctx, result); err != nil {
 		return nil, err
 	}
-	return result, nil
+	if hasAlarms {
+		result.alarms, err = r.countAlarms(ctx)
+	}
+	return result, err
 }
 
 // startLoad returns when every client has normal service.
@@ -189,6 +199,9 @@ func (r *run) countJobs(ctx context.Context, result *Result) error {
 	})
 	if err := errors.Join(err, r.readDeadLetters(ctx), r.readOffsets(ctx), r.allowResentRecords(ctx), context.Cause(ctx)); err != nil {
 		return err
+	}
+	if r.fault.acceptsPushes {
+		result.refused = r.count(func(j job) bool { return j.kind == unorderedJobs && !j.accepted })
 	}
 	result.outcomes = r.outcomes(result.waiting)
 	for _, w := range sortedWorkloads(result.outcomes) {

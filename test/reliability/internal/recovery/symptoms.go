@@ -12,12 +12,13 @@ import (
 
 // Symptoms of abnormal service that faults or figures refer to.
 const (
-	bufferedPushes = "buffered pushes"
-	refusedPushes  = "refused pushes"
-	refusedRecords = "refused Kafka records"
-	brokerUnused   = "broker out of service"
-	databaseAway   = "broker without database"
-	redisAway      = "gateway without Redis"
+	bufferedPushes   = "buffered pushes"
+	refusedPushes    = "refused pushes"
+	refusedRecords   = "refused Kafka records"
+	brokerUnused     = "broker out of service"
+	databaseAway     = "broker without database"
+	redisAway        = "gateway without Redis"
+	gatewayRestarted = "restarted gateway"
 )
 
 func overdue(k kind) string { return "overdue " + string(k) }
@@ -42,20 +43,31 @@ func (r *run) monitor(ctx context.Context) {
 			}
 		}
 	})
-	for _, g := range r.lab.Gateways {
-		r.every(sampleInterval, func() { r.scrape(ctx, g.Name, g.Metrics) })
-	}
-	for _, b := range r.lab.Brokers {
-		r.every(sampleInterval, func() { r.scrape(ctx, b.Name, b.Metrics) })
+	for process, metrics := range r.metricSources() {
+		r.every(sampleInterval, func() { r.scrape(ctx, process, metrics) })
 	}
 }
 
-func (r *run) scrape(ctx context.Context, process string, metrics func(context.Context) ([]byte, error)) {
+type metricSource func(context.Context) ([]byte, error)
+
+func (r *run) metricSources() map[string]metricSource {
+	byProcess := map[string]metricSource{}
+	for _, g := range r.lab.Gateways {
+		byProcess[g.Name] = g.Metrics
+	}
+	for _, b := range r.lab.Brokers {
+		byProcess[b.Name] = b.Metrics
+	}
+	return byProcess
+}
+
+func (r *run) scrape(ctx context.Context, process string, metrics metricSource) {
 	var found []string
 	text, err := metrics(ctx)
 	if err != nil {
 		found = append(found, "unresponsive process")
 	}
+	r.alerts.evaluate(string(text))
 	for symptom, pattern := range metricSymptoms {
 		if pattern.Match(text) {
 			found = append(found, symptom)
