@@ -318,7 +318,9 @@ var foreign = func() families {
 		"up": nil, "pg_up": nil, "pg_settings_max_connections": nil, "pg_replication_is_replica": nil, "pg_replication_lag_seconds": nil,
 		"pg_wal_size_bytes": nil, "pg_database_size_bytes": {"datname"}, "pg_locks_count": {"datname", "mode"},
 		"pg_stat_activity_count": {"datname", "state"}, "pg_stat_activity_max_tx_duration": {"datname", "state"},
-		"pg_stat_user_tables_n_dead_tup": {"datname", "schemaname", "relname"},
+		"pg_stat_archiver_failed_count": nil, "pg_stat_archiver_archived_count": nil, "pg_stat_archiver_last_archive_age": nil,
+		"pg_settings_archive_timeout_seconds": nil,
+		"pg_stat_user_tables_n_dead_tup":      {"datname", "schemaname", "relname"},
 	} {
 		f[name] = map[string]bool{"job": true, "instance": true}
 		for _, l := range labels {

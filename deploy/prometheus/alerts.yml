@@ -502,6 +502,18 @@ groups:
           summary: 'Standby {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.'
           description: 'An asynchronous one would lose that much in a failover; a synchronous one that is this late slows every push.'
           runbook: docs/operations/runbook.md#queengatereplicationlag
+      - alert: QueengateArchiverFailing
+        # A command that hangs or is not found counts no failure, so the second half looks for writes that outlast archive_timeout.
+        expr: >-
+          (increase(pg_stat_archiver_failed_count[5m]) > 0 unless increase(pg_stat_archiver_archived_count[5m]) > 0)
+          or (pg_stat_archiver_last_archive_age - (pg_settings_archive_timeout_seconds > 0) > 300
+          and on (instance) rate(pg_stat_database_tup_updated[2m]) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'PostgreSQL at {{ $labels.instance }} does not archive its WAL.'
+          description: 'New writes are in no backup, and WAL fills the disk. Check the archive and the PostgreSQL log.'
+          runbook: docs/operations/runbook.md#queengatearchiverfailing
       - alert: QueengatePostgresLongTransaction
         expr: 'max by (instance) (pg_stat_activity_max_tx_duration{state!="idle"}) > 600'
         for: 5m

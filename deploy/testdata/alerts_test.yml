@@ -52,6 +52,34 @@ tests:
           - {labels: '{alertname="QueengateDatabaseAway", instance="down"}', value: 1}
           - {labels: '{alertname="QueengateDatabaseAway", instance="older"}', value: 1}
 
+  - name: WAL archiving
+    interval: 1m
+    input_series:
+      - {series: 'pg_stat_archiver_failed_count{instance="failing"}', values: 0+3x20}
+      - {series: 'pg_stat_archiver_archived_count{instance="failing"}', values: 7x20}
+      - {series: 'pg_stat_archiver_failed_count{instance="flaky"}', values: 0+1x20}
+      - {series: 'pg_stat_archiver_archived_count{instance="flaky"}', values: 0+1x20}
+      - {series: 'pg_stat_archiver_failed_count{instance="repaired"}', values: 9x20}
+      - {series: 'pg_stat_archiver_archived_count{instance="repaired"}', values: 7x20}
+      - {series: 'pg_stat_archiver_last_archive_age{instance="hanging"}', values: 0+60x20}
+      - {series: 'pg_settings_archive_timeout_seconds{instance="hanging"}', values: 60x20}
+      - {series: 'pg_stat_database_tup_updated{instance="hanging", datname="queen"}', values: 0+60x20}
+      - {series: 'pg_stat_archiver_last_archive_age{instance="standby"}', values: 0+60x20}
+      - {series: 'pg_settings_archive_timeout_seconds{instance="standby"}', values: 60x20}
+      - {series: 'pg_stat_database_tup_updated{instance="standby", datname="queen"}', values: 500x20}
+      - {series: 'pg_stat_archiver_last_archive_age{instance="hourly"}', values: 0+60x20}
+      - {series: 'pg_settings_archive_timeout_seconds{instance="hourly"}', values: 3600x20}
+      - {series: 'pg_stat_database_tup_updated{instance="hourly", datname="queen"}', values: 0+60x20}
+      - {series: 'pg_stat_archiver_last_archive_age{instance="no-timeout"}', values: 0+60x20}
+      - {series: 'pg_settings_archive_timeout_seconds{instance="no-timeout"}', values: 0x20}
+      - {series: 'pg_stat_database_tup_updated{instance="no-timeout", datname="queen"}', values: 0+60x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="QueengateArchiverFailing", instance="failing"}', value: 1}
+          - {labels: '{alertname="QueengateArchiverFailing", instance="hanging"}', value: 1}
+
   - name: decryption and timers
     interval: 1m
     input_series:
