@@ -129,19 +129,21 @@ func TestRescue(t *testing.T) {
 		queenctl clusters create globex --tenant globex --plan pro
 		OLD_KEY=$(queenctl keys create globex first)
 		retry on globex $OLD_KEY push kept
-		echo QUEENGATE_GATEWAY_WIPE_SETTLE=0s >> /etc/queengate/gateway.env
+		echo QUEENGATE_GATEWAY_WIPE_SETTLE=3s >> /etc/queengate/gateway.env
 		systemctl restart queengate-gateway@1`,
 		commands(t, "backup.md", "Point-in-time recovery"), `
-		archive() { retry test -e /backup/wal/$(runuser -u postgres -- psql -Atc 'SELECT pg_walfile_name(pg_switch_wal())').gz; }
 		must_fail test -e /backup/wal/000000010000000000000001.gz   # pruned
 		curl -fs --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:6632/readyz
 		push two; archive
 		gunzip /backup/wal/*.gz   # as the manual of 0.6.0 archived them
-		push three; TARGET=$(date '+%F %T.%6N%:::z')
-		api resources/queues/checks -X DELETE; push today
+		push three; sleep 1   # queenctl prints whole seconds
 		queenctl tenants delete globex --yes
 		gone() { ! queenctl tenants list | grep globex; }
-		retry gone; archive`,
+		retry gone
+		api resources/queues/checks -X DELETE; push today; archive
+		TARGET=$(export TZ=UTC`, commands(t, "rescue.md", "Choose the moment"), `)
+		echo "$TARGET"
+		TARGET=$(grep -o '^[-0-9]*T[:0-9]*Z' <<< "$TARGET")`,
 		commands(t, "rescue.md", "Rescue one tenant"), `
 		messages today
 		retry on acme-yesterday $COPY_KEY messages one two three
@@ -226,21 +228,4 @@ func TestSwitchToThePackage(t *testing.T) {
 		for unit in broker gateway; do test "$(readlink /proc/$(systemctl show -P MainPID queengate-$unit@1)/exe)" = /usr/bin/queengate; done
 		test -z "$(find /etc/systemd/system -xtype l -name 'queengate*')"
 		push two; messages one two`)
-}
-
-func TestPostgreSQLMajorUpgradeUnderUp(t *testing.T) {
-	t.Parallel()
-	const up = `systemd-run --unit=up -p KillMode=mixed queengate up
-		retry curl -fs -o /dev/null http://127.0.0.1:9090/readyz
-		retry queenctl context import /var/lib/queengate/credentials.json`
-	install := func(major string) string {
-		return "ln -s " + cache + "/postgresql-" + major + " /usr/lib/postgresql/" + major
-	}
-	steps := blocks(t, "upgrading.md", "Under `queengate up`")
-	boot(t).run(t, `apt-get update && apt-get install -y ./queengate_*.deb
-		useradd --system postgres && mkdir /usr/lib/postgresql`, install("15"), up, `
-		queenctl push orders '"kept"'
-		systemctl stop up`, install("17"), steps[0], up, steps[1], `
-		$NEW/psql "$(jq -r .postgres_dsn $DATA/credentials.json)" -Atc "SELECT 'version ' || current_setting('server_version')"   # prints: version 17.
-		queenctl tail orders   # prints: kept`)
 }

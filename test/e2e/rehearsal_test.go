@@ -38,7 +38,7 @@ func TestRehearsal(t *testing.T) {
 			trap '[ ! -e "${COPY-}/data/postmaster.pid" ] || runuser -u postgres -- pg_ctl -D $COPY/data stop' EXIT
 			`
 		cmd := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+prelude+
-			strings.NewReplacer("/backup", backup, "/var/tmp", backup, "/usr/lib/postgresql/15/bin", bins.Dir).Replace(script))
+			strings.NewReplacer("/backup", backup, "/var/tmp", backup, "/usr/lib/postgresql/$(cat $BASE/PG_VERSION)/bin", bins.Dir).Replace(script))
 		cmd.Dir, cmd.Env = backup, []string{
 			"HOME=" + backup, "BASE=" + backup + "/base", "DSN=" + dsn, "KEYS=" + filepath.Join(dir, "keys"),
 			"PATH=" + filepath.Dir(s.stack.Binary) + ":" + bins.Dir + ":" + os.Getenv("PATH"),

@@ -19,6 +19,9 @@ messages() {
 	[ "$got" = "$*" ] || { echo "the queue holds '$got', want '$*'" && return 1; }
 }
 
+# archive waits until the archive has all WAL that was written so far.
+archive() { retry test -e "/backup/wal/$(runuser -u postgres -- psql -Atc 'SELECT pg_walfile_name(pg_switch_wal())').gz"; }
+
 # sdk_packages ORIGIN checks that a gateway serves the SDK packages and queenctl. A ZIP file has its file names in clear.
 sdk_packages() {
 	local index
