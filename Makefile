@@ -136,6 +136,7 @@ bin/frameworks/.packages: $(FRAMEWORKS)/requirements.txt
 bin/bench-python/.packages: $(APPS)/requirements.txt
 bin/opentelemetry/.packages: $(OTEL)/requirements.txt
 bin/celery/.packages: sdk/conformance/testdata/celery/requirements.txt
+bin/celery/.packages: PIP_INSTALL += --compile # many tests start a worker, and Python may not be allowed to write bytecode
 bin/celery-suite/.packages: $(CELERY_SUITE)/requirements.txt
 bin/frameworks/.packages bin/bench-python/.packages bin/opentelemetry/.packages bin/celery/.packages bin/celery-suite/.packages:
 	@scripts/need.sh python
