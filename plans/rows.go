@@ -16,7 +16,9 @@ type rawRows map[string]rawTable
 // Readers of the snapshot file, in every release, accept any grouping.
 type rawTable map[string][]byte
 
-func shardName(key string) string { return string([]byte{byte(shardOf(key))}) }
+func shardName(key string) string { return nameOfShard(int(shardOf(key))) }
+
+func nameOfShard(i int) string { return string([]byte{byte(i)}) }
 
 func (t rawTable) add(key string, row []byte) {
 	name := shardName(key)
@@ -126,7 +128,7 @@ func (r rawRows) compare(next rawRows) (d difference) {
 		}
 		old, table := r[q.sql], next[q.sql]
 		for i := range mapShards {
-			name := string([]byte{byte(i)})
+			name := nameOfShard(i)
 			if bytes.Equal(old[name], table[name]) {
 				continue
 			}
