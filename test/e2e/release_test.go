@@ -5,7 +5,6 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -55,19 +54,6 @@ func startGatewayOf(t *testing.T, binary string, s *system, dir, gatewayDir stri
 	stack.StartServers(t, g)
 	t.Cleanup(g.Kill)
 	return g.Process, "http://" + addr
-}
-
-func plainRequest(t *testing.T, method, url, authorization, body string) reply {
-	t.Helper()
-	req, _ := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
-	req.Header.Set("Authorization", authorization)
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(resp.Body)
-	return reply{status: resp.StatusCode, body: text}
 }
 
 func commandOutput(t *testing.T, name string, args ...string) string {
