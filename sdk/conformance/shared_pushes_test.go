@@ -3,10 +3,13 @@
 package conformance
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
@@ -115,6 +118,8 @@ func sharedPushResponseLost(s *session) {
 		return slices.ContainsFunc(s.requests("/push"), hasStatus(0))
 	})
 	s.wantStoredInAnyOrder(want)
+	id := uuid.MustParse(regexp.MustCompile(`"transactionId":"(.{36})"`).FindStringSubmatch(s.requests("/push")[0].body)[1])
+	equal(s, id.String()+" starts with the time", id.Version() == 7 && time.Since(time.Unix(id.Time().UnixTime())).Abs() < time.Hour, true)
 }
 
 // throttledPushStaysShared refuses the first attempt of every shared request.

@@ -8,6 +8,7 @@ import functools
 import math
 import os
 import threading
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
@@ -72,10 +73,10 @@ def resources_of(items: Sequence[EncodedItem]) -> list[Resource]:
     return [item.resource for item in items if item.resource]
 
 
-def _new_id() -> str:
-    """Returns a random UUID as text. `uuid.uuid4` would add about 7 % to the CPU time of a push."""
-    digits = os.urandom(16).hex()
-    return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-{'89ab'[int(digits[16], 16) % 4]}{digits[17:20]}-{digits[20:]}"
+def new_id() -> str:
+    """Returns a version 7 UUID as text. It starts with the time, which lets the server rule out old duplicates without a search."""
+    digits = f"{time.time_ns() // 1_000_000:012x}{os.urandom(10).hex()}"
+    return f"{digits[:8]}-{digits[8:12]}-7{digits[13:16]}-{'89ab'[int(digits[16], 16) % 4]}{digits[17:20]}-{digits[20:]}"
 
 
 def encode_message(transaction_id: str, resource: Resource | None, own: Headers | None, traced: Headers | None,
@@ -103,7 +104,7 @@ def encode_item(queue: str, payload: bytes, partition: str | None, transaction_i
     if not transaction_id:  # the server would give an empty id a new value on every attempt
         if dedup_until or replace:
             raise invalid("dedup_until and replace need a transaction_id")
-        transaction_id = _new_id()
+        transaction_id = new_id()
     if delay is None and at is None:
         if replace:
             raise invalid("replace needs delay or at")

@@ -12,7 +12,7 @@ from ._delivery import BaseMessage, lease_retry, settle
 from ._errors import Duration, LeaseLostError, QueengateError, TransactionError, invalid, seconds
 from ._kv import expiry
 from ._lease import Ack, Delivery, settling
-from ._push import DedupUntil, EncodedItem, Headers, encode_item, encode_message, resources_of
+from ._push import DedupUntil, EncodedItem, Headers, encode_item, encode_message, new_id, resources_of
 from ._tracing import Outgoing
 from ._transport import Response, Transport
 from ._write_order import Resource, kv_resources
@@ -48,7 +48,7 @@ def timer_delay(delay: Duration | None, at: datetime | None) -> float:
 def encode_timer(queue: str, key: str, payload: bytes, delay: float, at: datetime | None, partition: str | None,
                  transaction_id: str | None, headers: Headers | None, traced: Headers | None) -> EncodedItem:
     """A time is also sent as a delay, because servers up to 0.6.0 ignore a schedule's runAt."""
-    txn = transaction_id or str(uuid.uuid4())
+    txn = transaction_id or new_id()
     return encode_message(
         txn, ("timer", queue, key), headers, traced, op="schedule", queue=queue, timerKey=key,
         delayMs=math.ceil(delay * 1000), runAt=at and at.astimezone(timezone.utc).isoformat(),

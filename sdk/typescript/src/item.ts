@@ -1,7 +1,7 @@
 export interface ItemOptions {
   /** Messages of one partition are delivered in order. Default: `Default`. */
   partition?: string;
-  /** A partition stores each id once within the deduplication window. Default: a random UUID. */
+  /** A partition stores each id once within the deduplication window. Default: a new version 7 UUID. */
   transactionId?: string;
   headers?: Record<string, string>;
 }

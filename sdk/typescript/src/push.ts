@@ -1,5 +1,6 @@
 import { type Codec, encode, toBase64 } from './codec.js';
 import { invalidArgument, PushError, type PushFailure, QueengateError, UnavailableError } from './errors.js';
+import { newTransactionId } from './id.js';
 import type { ItemOptions, PushOptions, PushResult } from './item.js';
 import { Retry } from './retry.js';
 import { sleep } from './time.js';
@@ -67,7 +68,7 @@ export function encodeItem<T>(
   if ((unique || replace) && !options.transactionId)
     throw invalidArgument('dedupUntil and replace need a transactionId');
   // The server would give an empty id a new value on every attempt.
-  const transactionId = options.transactionId || crypto.randomUUID();
+  const transactionId = options.transactionId || newTransactionId();
   const resource = options.transactionId ? jobResource(queue, partition, transactionId) : undefined;
   const payload = encode(data, codec);
   const due = dueTime(options);

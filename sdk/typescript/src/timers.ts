@@ -1,5 +1,6 @@
 import { type Codec, decode, encode, fromBase64, type PayloadOptions, toBase64 } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
+import { newTransactionId } from './id.js';
 import { type ItemOptions, TIMER_OPTIONS } from './item.js';
 import { checkOptions, signalOf } from './options.js';
 import { dueTime, type Encoded, encodeMessage } from './push.js';
@@ -40,7 +41,7 @@ export function encodeTimer<T>(
     partition: options.partition,
     delayMs: delayOf(options), // servers up to 0.6.0 ignore a schedule's runAt
     runAt: options.at?.toISOString(),
-    txn: options.transactionId || crypto.randomUUID(),
+    txn: options.transactionId || newTransactionId(),
     payload: toBase64(encode(data, codec)),
   };
   return encodeMessage(options, traced, (headers) => encode({ ...timer, headers }));

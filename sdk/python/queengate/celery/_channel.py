@@ -11,6 +11,7 @@ from kombu.exceptions import OperationalError
 from kombu.transport import virtual
 
 from .._errors import Later, Reject
+from .._push import new_id
 from . import _admin, _broadcast, _delays
 from ._client import Client
 from ._consumers import Consumers
@@ -94,7 +95,7 @@ class Channel(RoutingChannel):
         if message["properties"].get("priority"):
             warn_once(f"a task's priority has no effect: {NO_PRIORITIES}")
         headers, queue = message["headers"], client.queue(name)
-        job_id = f"{headers.get('id', 'message')}/{os.urandom(8).hex()}"  # a retry repeats the task id, but is no duplicate
+        job_id = f"{headers.get('id', 'message')}/{new_id()}"  # a retry repeats the task id, but is no duplicate
         partition = headers.get("queengate_partition")
         await client.queues.ensure(queue)
         await _delays.push(queue, self.shared.horizon, message, job_id, None if partition is None else str(partition))

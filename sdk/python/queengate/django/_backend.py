@@ -1,6 +1,5 @@
 """The task backend: enqueues tasks and reads their results."""
 
-import uuid
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any
@@ -16,6 +15,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from .._errors import QueengateError
+from .._push import new_id
 from ._cluster import Cluster, keeps_results
 from ._messages import push
 from ._record import Record
@@ -38,7 +38,7 @@ class Backend(BaseTaskBackend):
 
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:
         self.validate_task(task)
-        record = Record(task=task.module_path, args=normalize_json(args), kwargs=normalize_json(kwargs), id=str(uuid.uuid4()),
+        record = Record(task=task.module_path, args=normalize_json(args), kwargs=normalize_json(kwargs), id=new_id(),
                         queue=task.queue_name, enqueued_at=timezone.now().isoformat(),
                         run_after=task.run_after and task.run_after.isoformat())
         queue, results = self._cluster.queue(task.queue_name), self._cluster.results
