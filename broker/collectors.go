@@ -100,6 +100,9 @@ func (b *Broker) collectPushes(s metric.Scrape) {
 	s.Counter("queengate_broker_fuse_duplicates_total", "Pushed messages that were duplicates.", float64(st.Duplicates))
 	s.Gauge("queengate_broker_fuse_pending_bytes", "Payload bytes that wait for a commit.", float64(st.PendingBytes))
 	s.Gauge("queengate_broker_dedup_cache_bytes", "Bytes of the deduplication cache.", float64(st.CacheBytes))
+	s.Flag("queengate_broker_dedup_cache_too_small", "1 while pushes keep searching the database for ids that do not fit in the deduplication cache.", st.CacheTooSmall)
+	s.Counter("queengate_broker_dedup_search_seconds_total", "Time spent searching for duplicates outside the shared commits.", st.SearchTime.Seconds())
+	s.Counter("queengate_broker_dedup_searched_ids_total", "Stored transaction ids read by searches outside the shared commits.", float64(st.SearchedIDs))
 }
 
 // collectBacklogs reports waiting calls by class. The access log names their tenants.

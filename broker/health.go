@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/lineage"
+	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -96,6 +97,9 @@ func (b *Broker) health(x *httpapi.Exchange) error {
 func (b *Broker) Serving(context.Context) (fact string, err error) {
 	if b.draining.Load() {
 		return "", errors.New("draining")
+	}
+	if b.fuser.Stats().CacheTooSmall {
+		return obs.Degraded("the dedup cache is too small; raise broker.dedup_cache_mb, or shorten the window of the queue named in the log"), nil
 	}
 	return "serving", nil
 }

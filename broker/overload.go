@@ -74,7 +74,7 @@ func (o *overloadControl) beginWait(tenant uuid.UUID, groups []*pushGroup) func(
 	cost := pushCost(groups)
 	began := o.Begin(tenant, cost)
 	end := func() {
-		if slices.ContainsFunc(groups, func(g *pushGroup) bool { return len(g.out) > 0 && g.out[0].Err != nil }) {
+		if slices.ContainsFunc(groups, func(g *pushGroup) bool { return len(g.out) > 0 && (g.out[0].Err != nil || g.out[0].Searched) }) {
 			o.Cancel(tenant, cost)
 		} else {
 			o.End(tenant, cost, began)

@@ -259,7 +259,7 @@ func (p *pushBatch) add(item wire.PushItem) {
 		g.until[len(g.frames)] = item.DedupUntil
 	}
 	p.items = append(p.items, itemIndex{g, len(g.frames), false})
-	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Content(), ProducerSub: p.caller.Subject})
+	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Content(), ProducerSub: p.caller.Subject, NewID: len(item.TransactionID) == 0})
 }
 
 // group returns the group of a partition. Most requests name one, or the same one many times in a row.

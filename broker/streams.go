@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/streams"
 	"github.com/queengate/queengate/broker/segment"
@@ -100,7 +101,11 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 	held := p.b.fuser.Hold(partitions)
 	defer held.Release()
 	for i, s := range segments {
-		segments[i].Verified = held.Vouched(s.PartitionID, s.Hashes)
+		if ids := dedup.IDsOf(p.groups[i].frames, s.Hashes); len(p.groups[i].until) < len(ids) {
+			segments[i].Verified = held.Search(s.PartitionID, ids)
+		} else { // with dedupUntil, the database reads only the backlog
+			segments[i].Verified, _ = held.Check(s.PartitionID, ids)
+		}
 	}
 	verdicts, err := commit(segments)
 	if err != nil || len(verdicts) == 0 {
@@ -112,7 +117,8 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 		if p.b.history.Pushed(s.Tenant, queue, stored); stored == 0 {
 			continue
 		}
-		held.Stored(s.PartitionID, storedHashes(s.Hashes, verdicts[i].Dups), &verdicts[i])
+		s.Hashes = storedHashes(s.Hashes, verdicts[i].Dups)
+		held.StoredSegment(&s, &verdicts[i])
 		landed = append(landed, fuse.Landed{
 			Partition: s.PartitionID, QueueID: partitions[i].QueueID, Tenant: s.Tenant, Queue: queue,
 			LastOffset: verdicts[i].LastOffset, Count: stored,

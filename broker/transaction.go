@@ -10,6 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/segment"
@@ -106,8 +107,8 @@ type transactionCall struct {
 	bytes        int              // size of the request body
 	leased       []store.AckGroup // in.Acks, each with the lease that covers it
 	next         *nextPop
-	sharesCursor bool     // two of in.Acks are for the same cursor
-	hashes       [][]byte // per push group, the hashes of its transaction ids
+	sharesCursor bool         // two of in.Acks are for the same cursor
+	ids          [][]dedup.ID // per push group
 }
 
 // ackIndex locates an ack's verdict in transactionCall.verdict.
@@ -319,7 +320,7 @@ func (b *Broker) encodeSegment(g *pushGroup, tenant uuid.UUID) (store.Segment, e
 	return store.Segment{
 		PartitionID: g.partition.ID, PartitionUID: g.partition.UID, Known: g.partition.Life, Tenant: tenant, Count: len(g.frames), RawBytes: raw,
 		DedupWindow: g.partition.DedupWindow, Sealed: g.partition.Encrypted,
-		Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames),
+		Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames), IDRanges: dedup.Encode(frames),
 	}, nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 )
@@ -72,12 +73,18 @@ func (t *transactionCall) runBundled() (committed bool, err error) {
 		return false, err
 	}
 	for _, g := range t.batch.groups {
-		t.hashes = append(t.hashes, segment.AppendHashes(nil, g.frames))
+		t.ids = append(t.ids, dedup.IDsOf(g.frames, segment.AppendHashes(nil, g.frames)))
 	}
 	if t.onlyAddsWork() {
 		cost := pushCost(t.batch.groups)
 		began := t.b.overload.Begin(t.caller.Tenant, cost)
-		defer t.b.overload.End(t.caller.Tenant, cost, began)
+		defer func() {
+			if !committed && t.b.fuser.Stats().CacheTooSmall { // it has probably waited for searches of its own partition
+				t.b.overload.Cancel(t.caller.Tenant, cost)
+			} else {
+				t.b.overload.End(t.caller.Tenant, cost, began)
+			}
+		}()
 	}
 	for range bundleAttempts {
 		t.next.joinCommit(t.leased)
@@ -202,11 +209,11 @@ func (u *transactionBundle) admit(t *transactionCall, outcome *bundleOutcome) {
 			*outcome = bundleBusy
 			return
 		}
-		if !u.held.Unseen(g.partition.ID, t.hashes[i]) {
+		if _, unseen := u.held.Check(g.partition.ID, t.ids[i]); !unseen {
 			return
 		}
-		for hash := range slices.Chunk(t.hashes[i], len(store.Hash{})) {
-			id := pushedID{g.partition.ID, store.Hash(hash)}
+		for _, pushed := range t.ids[i] {
+			id := pushedID{g.partition.ID, pushed.Hash}
 			if u.ids[id] {
 				return
 			}
@@ -241,7 +248,7 @@ func (u *transactionBundle) merge() (err error) {
 		if u.segments[i], err = u.b.encodeSegment(g, g.partition.Tenant); err != nil {
 			return err
 		}
-		u.segments[i].Verified = u.held.Vouched(g.partition.ID, u.segments[i].Hashes)
+		u.segments[i].Verified, _ = u.held.Check(g.partition.ID, dedup.IDsOf(g.frames, u.segments[i].Hashes))
 	}
 	return nil
 }
@@ -267,7 +274,7 @@ func (u *transactionBundle) finish(v *store.BundleVerdict) {
 	landed := make([]fuse.Landed, len(u.segments))
 	for i, s := range u.segments {
 		p := &u.groups[i].partition
-		u.held.Stored(p.ID, s.Hashes, &v.Pushes[i])
+		u.held.StoredSegment(&s, &v.Pushes[i])
 		landed[i] = fuse.Landed{Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue, LastOffset: v.Pushes[i].LastOffset, Count: s.Count}
 	}
 	if len(landed) > 0 {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"sync"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -20,13 +21,17 @@ type batch struct {
 	nextVerified store.Watermark // the watermark of next
 	followers    []int32         // items that repeat an earlier one
 	entry        *entry          // the cache entry that verified comes from
-	verified     store.Watermark // no live frame has a duplicate at or before it
+	verified     store.Watermark // no live frame without a match has a duplicate at or before it
 	unsure       bool            // its pushes may be stored already, so the cache does not apply
-	suspect      bool            // the cache has ids of its pushes
+	suspect      bool            // the cache cannot rule out ids of its pushes
 	skips        int             // how often another session had its row locked
 	bytes        int64           // cost of the live frames, set after the first flush
 	alone        bool            // its next flush is a blocking call of its own
+	unverified   bool            // it needs a search before its next flush
+	searches     int             // how often it has needed one
+	search       *search         // in progress, or nil
 	slow         bool            // it was in a call that timed out
+	delayed      bool            // see Result.Searched
 	traced       bool            // at least one of its requests is sampled
 }
 
@@ -35,10 +40,12 @@ var noWatermark = store.Watermark{Offset: -1}
 
 // item is one frame of a batch.
 type item struct {
-	push   *push
-	frame  int32
-	leader int32 // the item it repeats, or -1
-	done   bool
+	push    *push
+	frame   int32
+	leader  int32 // the item it repeats, or -1
+	done    bool
+	matched bool // a search has found its id, at the offset match
+	match   int64
 }
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
@@ -88,7 +95,7 @@ func (wq *writeQueue) takeLocked(room int64, first bool) (bytes int64, done bool
 	if bt := wq.retry; bt != nil {
 		wq.retry, wq.batch = nil, bt
 		if bt.entry != wq.entry && !bt.unsure {
-			bt.entry, bt.verified = wq.entry, noWatermark // its cache entry was dropped meanwhile
+			bt.entry, bt.verified, bt.search = wq.entry, noWatermark, nil // its cache entry was dropped meanwhile
 		}
 		return bt.bytes, true
 	}
@@ -167,30 +174,28 @@ func (bt *batch) build(w *worker) (apart int) {
 		bt.traced = bt.traced || q.span.Sampled()
 		for i := range q.frames {
 			at := int32(len(bt.items))
-			leader := w.seen.note(bt, &q.hashes[i], at)
+			leader := w.seen.note(bt, &q.ids[i].Hash, at)
 			bt.items = append(bt.items, item{push: q, frame: int32(i), leader: leader})
 			if leader >= 0 {
 				bt.followers = append(bt.followers, at)
 				continue
 			}
 			bt.live = append(bt.live, at)
-			if covered && bt.suspect {
-				if off, ok := e.find(&q.hashes[i]); ok {
-					bt.verified = bt.verified.Below(off)
-				}
-			}
+		}
+		if covered && bt.suspect {
+			bt.verified.Offset = min(bt.verified.Offset, e.watermarkFor(q.ids).Offset)
 		}
 	}
 	return apart
 }
 
-// separateSuspects moves the pushes with a cached id to the queue's suspects. If that empties the batch, it takes the suspects
+// separateSuspects moves the pushes with a possible duplicate to the queue's suspects. If that empties the batch, it takes the suspects
 // instead. Whole pushes move, so that the frames of a request keep their order.
 func (bt *batch) separateSuspects(e *entry) (apart int) {
 	wq := bt.queue
 	clean := bt.pushes[:0]
 	for _, q := range bt.pushes {
-		if q.seenBefore(e) {
+		if e.watermarkFor(q.ids) != e.watermark() {
 			wq.suspects = append(wq.suspects, q)
 			apart++
 		} else {
@@ -208,15 +213,6 @@ func (bt *batch) separateSuspects(e *entry) (apart int) {
 	return apart
 }
 
-func (q *push) seenBefore(e *entry) bool {
-	for i := range q.hashes {
-		if _, ok := e.find(&q.hashes[i]); ok {
-			return true
-		}
-	}
-	return false
-}
-
 func (bt *batch) frames() (n int) {
 	for _, q := range bt.pushes {
 		n += len(q.frames)
@@ -224,7 +220,7 @@ func (bt *batch) frames() (n int) {
 	return n
 }
 
-func (it *item) hash() *store.Hash { return &it.push.hashes[it.frame] }
+func (it *item) id() *dedup.ID { return &it.push.ids[it.frame] }
 
 // decide sets the result of item i, and reports whether that completes its push.
 func (bt *batch) decide(i int32, r Result) bool {
@@ -233,6 +229,7 @@ func (bt *batch) decide(i int32, r Result) bool {
 		return false
 	}
 	it.done = true
+	r.Searched = bt.delayed
 	it.push.out[it.frame] = r
 	it.push.left--
 	return it.push.left == 0
@@ -328,7 +325,7 @@ func (s *firstSeen) reset(n int) {
 func (s *firstSeen) note(bt *batch, h *store.Hash, at int32) int32 {
 	if s.mask == 0 {
 		for i := range bt.items {
-			if it := &bt.items[i]; it.leader < 0 && *it.hash() == *h {
+			if it := &bt.items[i]; it.leader < 0 && it.id().Hash == *h {
 				return int32(i)
 			}
 		}
@@ -340,7 +337,7 @@ func (s *firstSeen) note(bt *batch, h *store.Hash, at int32) int32 {
 			s.slots[p] = at + 1
 			return -1
 		}
-		if *bt.items[have-1].hash() == *h {
+		if bt.items[have-1].id().Hash == *h {
 			return have - 1
 		}
 	}

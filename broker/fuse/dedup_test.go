@@ -253,7 +253,7 @@ func TestTheCacheStaysWithinItsBound(t *testing.T) {
 	})
 }
 
-func TestAPartitionLargerThanTheCacheIsProbedWhole(t *testing.T) {
+func TestAPartitionLargerThanTheCacheIsLoadedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
@@ -275,13 +275,10 @@ func TestAPartitionLargerThanTheCacheIsProbedWhole(t *testing.T) {
 				t.Errorf("the watermark of %s covers rows that did not fit", o)
 			}
 		}
-		want(t, "one attempt per pause", w.Stats().ReadErrors, uint64(1))
+		want(t, "cache loads", w.Stats().Hydrations, uint64(1))
 		if b := w.Stats().CacheBytes; b > 300_000 {
 			t.Errorf("the cache has %d bytes", b)
 		}
-		time.Sleep(31 * time.Second)
-		w.push(partition(1, hour), "later")
-		want(t, "another attempt after the pause", w.Stats().ReadErrors, uint64(2))
 		w.stop()
 	})
 }

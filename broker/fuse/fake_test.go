@@ -30,6 +30,8 @@ type fakeDB struct {
 	lost func(n int) error
 	// reads runs before a sidecar read.
 	reads func(partition int64) error
+	// searchLimit, if positive, is how many offsets a shared commit searches.
+	searchLimit int64
 
 	mu     sync.Mutex
 	clock  time.Time // of the database
@@ -189,6 +191,9 @@ func (db *fakeDB) verdict(s store.Segment, wait bool, ids []string) (v store.Pus
 	stamp := p.stamp(db.clock)
 	last := int64(len(p.messages)) - 1
 	if s.DedupWindow > 0 {
+		if db.searchLimit > 0 && !wait && s.Matches == nil && last-db.counts(s.Verified) > db.searchLimit {
+			return store.PushVerdict{Status: store.PushUnverified, LastOffset: last}
+		}
 		dups := p.probe(s.Hashes, db.counts(s.Verified), stamp.Add(-s.DedupWindow), &db.probed)
 		if len(dups) > 0 {
 			return store.PushVerdict{Status: store.PushDuplicate, LastOffset: last, Dups: dups}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -21,6 +22,8 @@ import (
 const (
 	// maxSkips is how often a locked partition is skipped before it gets a blocking call of its own.
 	maxSkips = 3
+	// delayedFor is how long after a long search or load the pushes of its partition count as held up by it.
+	delayedFor = time.Second
 	// How much encoding space a worker keeps between flushes. Those that only serve lanes keep less, because there are many.
 	keepBuffers     = 16 << 20
 	keepLaneBuffers = 1 << 20
@@ -41,6 +44,8 @@ type worker struct {
 	cuts    []int
 	blob    []byte
 	hashes  []byte
+	keys    dedup.Ranges
+	ranges  []byte
 
 	trip       tracing.Trip
 	committed  []Landed
@@ -83,6 +88,7 @@ func (w *worker) attempt() {
 			w.stats.CacheHits += uint64(bt.build(w))
 			w.stats.Followers += uint64(len(bt.followers))
 		}
+		bt.delayed = !bt.queue.delayedAt.IsZero() && time.Since(bt.queue.delayedAt) < delayedFor
 		w.parts = append(w.parts, part{bt, bt.live})
 	}
 	w.splits = spareSplits + 4*bits.Len(uint(len(w.parts)))
@@ -127,7 +133,7 @@ func (w *worker) send(parts []part) {
 		return
 	}
 	for i := range parts {
-		w.apply(&parts[i], &verdicts[i])
+		w.apply(&parts[i], &segs[i], &verdicts[i])
 	}
 }
 
@@ -153,9 +159,10 @@ func (w *worker) traceRequests(parts []part) tracing.Cargo {
 
 // encode builds the segments of parts in the worker's buffers.
 func (w *worker) encode(parts []part) []store.Segment {
-	w.segs, w.cuts, w.blob, w.hashes = w.segs[:0], w.cuts[:0], w.blob[:0], w.hashes[:0]
+	w.segs, w.cuts, w.blob, w.hashes, w.ranges = w.segs[:0], w.cuts[:0], w.blob[:0], w.hashes[:0], w.ranges[:0]
 	for _, p := range parts {
 		w.builder.Reset()
+		w.keys = w.keys[:0]
 		var raw int64
 		var producers []kafkawire.Producer
 		sealed := true
@@ -163,7 +170,8 @@ func (w *worker) encode(parts []part) []store.Segment {
 			it := &p.batch.items[i]
 			frame := &it.push.frames[it.frame]
 			w.builder.Add(frame)
-			w.hashes = append(w.hashes, it.hash()[:]...)
+			id := it.id()
+			w.hashes, w.keys = append(w.hashes, id.Hash[:]...), w.keys.Add(id.Key, id.Key)
 			raw += int64(frame.StoredBytes())
 			sealed = sealed && frame.Encrypted
 			if from := it.push.producer; from != nil && (producers == nil || producers[len(producers)-1] != *from) {
@@ -172,6 +180,12 @@ func (w *worker) encode(parts []part) []store.Segment {
 		}
 		w.cuts = append(w.cuts, len(w.blob), len(w.hashes)-16*len(p.live))
 		w.blob = w.builder.Append(w.blob)
+		rangesFrom := len(w.ranges)
+		w.ranges = w.keys.Append(w.ranges)
+		verified, matches := p.batch.verified, p.matches()
+		if matches != nil {
+			verified = noWatermark
+		}
 		w.segs = append(w.segs, store.Segment{
 			PartitionID:  p.batch.part.ID,
 			PartitionUID: p.batch.part.UID,
@@ -180,7 +194,9 @@ func (w *worker) encode(parts []part) []store.Segment {
 			Queue:        p.batch.part.Queue,
 			Count:        len(p.live),
 			RawBytes:     raw,
-			Verified:     p.batch.verified,
+			Verified:     verified,
+			Matches:      matches,
+			IDRanges:     slices.Clip(w.ranges[rangesFrom:]),
 			DedupWindow:  p.batch.part.DedupWindow,
 			Sealed:       sealed,
 			Producers:    producers,
@@ -202,7 +218,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 }
 
 // apply applies the database's verdict on one part.
-func (w *worker) apply(p *part, v *store.PushVerdict) {
+func (w *worker) apply(p *part, s *store.Segment, v *store.PushVerdict) {
 	bt := p.batch
 	switch v.Status {
 	case store.PushStored:
@@ -215,9 +231,11 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 			Partition: bt.part.ID, QueueID: bt.part.QueueID, Tenant: bt.part.Tenant, Queue: bt.part.Queue,
 			LastOffset: last, Count: len(p.live),
 		})
-		w.learn(p, v)
+		w.cacheStale = bt.entry.learn(bt.part.DedupWindow, s, v) || w.cacheStale
 	case store.PushDuplicate:
-		w.duplicates(p, v)
+		w.duplicates(p, s, v)
+	case store.PushUnverified:
+		w.unverified(p, v)
 	case store.PushFenced:
 		w.fenced(p, v)
 	case store.PushBusy:
@@ -246,9 +264,9 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 	}
 }
 
-// duplicates completes the duplicate frames and keeps the others for the next flush. The database has searched up to
-// LastOffset for all of them, so the next search starts after it.
-func (w *worker) duplicates(p *part, v *store.PushVerdict) {
+// duplicates completes the duplicate frames and keeps the others for the next flush. Unless it has only confirmed
+// matches, the database has searched up to LastOffset for all of them, so the next search starts after it.
+func (w *worker) duplicates(p *part, s *store.Segment, v *store.PushVerdict) {
 	bt := p.batch
 	hit := 0
 	for _, d := range v.Dups {
@@ -264,8 +282,17 @@ func (w *worker) duplicates(p *part, v *store.PushVerdict) {
 		return
 	}
 	w.failKafkaPushes(p, kafkawire.ErrWithheld, func(q *push) bool { return q.left < len(q.frames) })
-	p.keepUndecided(store.Watermark{Offset: v.LastOffset, Life: v.Life})
-	if e := bt.entry; e != nil && e.complete {
+	if s.Matches != nil {
+		p.keepUndecided(p.dropMatches())
+	} else {
+		p.keepUndecided(store.Watermark{Offset: v.LastOffset, Life: v.Life})
+	}
+	w.compareWatermark(bt.entry, v)
+}
+
+// compareWatermark checks a cache entry, which may be nil, against the last offset of a verdict that stored nothing.
+func (w *worker) compareWatermark(e *entry, v *store.PushVerdict) {
+	if e != nil && e.complete {
 		switch {
 		case v.LastOffset < e.verified || v.Life != e.life:
 			w.cacheStale = true
@@ -282,14 +309,6 @@ func (p *part) keepUndecided(verified store.Watermark) {
 			p.batch.keep(p.live[k:k+1], verified)
 		}
 	}
-}
-
-// learn adds the stored ids to the cache.
-func (w *worker) learn(p *part, v *store.PushVerdict) {
-	bt := p.batch
-	w.cacheStale = bt.entry.learn(bt.part.DedupWindow, v.Life, v.Base, len(p.live), v.CreatedAt, func(k int) *store.Hash {
-		return bt.items[p.live[k]].hash()
-	}) || w.cacheStale
 }
 
 func (w *worker) decide(bt *batch, i int32, r Result) {
@@ -352,7 +371,7 @@ func (w *worker) finish(began time.Time) {
 
 // reset clears the flush's references, so that an idle worker retains no request's memory.
 func (w *worker) reset() {
-	poison.Bytes(w.blob, w.hashes)
+	poison.Bytes(w.blob, w.hashes, w.ranges)
 	clear(w.batches)
 	clear(w.parts)
 	clear(w.segs)
@@ -365,7 +384,7 @@ func (w *worker) reset() {
 		keep = keepLaneBuffers
 	}
 	if cap(w.blob)+cap(w.hashes) > keep {
-		w.blob, w.hashes = nil, nil
+		w.blob, w.hashes, w.ranges = nil, nil, nil
 	}
 	w.builder.Shrink(keep)
 }

@@ -36,7 +36,7 @@ type Config struct {
 	Weigh               func(tenant uuid.UUID) fair.Weight // a tenant's scheduling weight; nil: all are equal
 	Contended           func() bool                        // reports that several tenants are active; nil: never
 	Paused              func() bool                        // reports that no flush should start now; nil: never
-	DedupCacheBytes     int64                              // 512 MiB; negative: no cache, so the database searches the whole window
+	DedupCacheBytes     int64                              // 512 MiB; negative: no cache, so each push searches the whole window
 	Lanes               int                                // 1; flushes that may run side by side when many partitions wait; a broker sets it from its pool
 }
 
@@ -69,6 +69,7 @@ type Result struct {
 	CreatedAt time.Time // of the stored message: the original's for a duplicate
 	Err       error     // a *wire.Error, whose Outcome says whether the frame may be stored
 	Missing   bool      // not written, because the partition was deleted or became encrypted: look it up again and retry
+	Searched  bool      // it waited for a long read of its partition's ids, so its latency is no sign of overload
 }
 
 // Fuser is the group commit of pushes across requests and partitions. Safe for concurrent use.
@@ -100,10 +101,13 @@ type Fuser struct {
 	governor lanes.Governor
 	cache    cache
 	loads    limiter                     // cache loads
-	blocking limiter                     // blocking calls that wait for a partition's row
+	blocking limiter                     // blocking calls that wait for a partition's row, and pages of searches
 	blocked  map[uuid.UUID][]*writeQueue // all that need a blocking call, by tenant; the first maxTenantBlockingCalls are in blocking
 	stats    Stats
 	loadCtx  context.Context // ends when draining begins, to cancel long cache loads
+
+	overflows            int       // searches in a row that a larger cache would have saved
+	overflowAt, warnedAt time.Time // the last of them, and the last warning
 }
 
 // flight describes a flush in flight.

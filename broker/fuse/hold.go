@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -142,18 +143,42 @@ func (h *Held) entry(p *heldPart) *entry {
 // Vouched returns the watermark up to which the cache guarantees that the partition's window has none of the hashes,
 // which are 16 bytes each. Use it as store.Segment.Verified. Its offset is -1 if the cache guarantees nothing.
 func (h *Held) Vouched(partition int64, hashes []byte) store.Watermark {
+	verified, _ := h.Check(partition, dedup.IDsOf(nil, hashes))
+	return verified
+}
+
+// Check returns the results of Vouched and Unseen. It can also rule out evicted ids, because it has their keys.
+func (h *Held) Check(partition int64, ids []dedup.ID) (verified store.Watermark, unseen bool) {
 	p := h.part(partition)
 	if p == nil || p.DedupWindow <= 0 {
-		return noWatermark
+		return noWatermark, p != nil
 	}
 	e := h.entry(p)
 	if !e.covers(p.DedupWindow) {
-		return noWatermark
+		return noWatermark, false
 	}
-	verified := e.watermark()
-	for i := 0; i+16 <= len(hashes); i += 16 {
-		if off, ok := e.find((*store.Hash)(hashes[i:])); ok {
-			verified = verified.Below(off)
+	verified = e.watermarkFor(ids)
+	return verified, verified == e.watermark()
+}
+
+// Search is Check that blocks to read the ids for which the cache has no room, so that the caller's statement need not
+// search them under its locks. If that read fails, it returns the watermark of Check.
+func (h *Held) Search(partition int64, ids []dedup.ID) store.Watermark {
+	verified, unseen := h.Check(partition, ids)
+	p := h.part(partition)
+	if unseen || p == nil {
+		return verified
+	}
+	for s := h.f.newSearch(p.Partition, h.entry(p), ids, verified); s.overflow; {
+		done, err := h.f.advanceSearch(s, p.queue)
+		if err != nil {
+			break
+		}
+		if done {
+			for _, offset := range s.matches {
+				s.verified = s.verified.Below(offset)
+			}
+			return s.verified
 		}
 	}
 	return verified
@@ -168,22 +193,18 @@ func (h *Held) Has(partition *store.Partition) bool {
 // Unseen reports whether a held partition can store these hashes without a search for duplicates: it has no dedup window,
 // or its window is cached and has none of them.
 func (h *Held) Unseen(partition int64, hashes []byte) bool {
-	p := h.part(partition)
-	if p == nil {
-		return false
-	}
-	e := h.entry(p)
-	return p.DedupWindow <= 0 || e.covers(p.DedupWindow) && h.Vouched(partition, hashes) == e.watermark()
+	_, unseen := h.Check(partition, dedup.IDsOf(nil, hashes))
+	return unseen
 }
 
-// Stored adds the hashes of a committed segment to the cache.
+// Stored is StoredSegment for a segment of which only the hashes are known.
 func (h *Held) Stored(partition int64, hashes []byte, v *store.PushVerdict) {
-	p := h.part(partition)
-	if p == nil {
-		return
-	}
-	e := h.entry(p)
-	if e.learn(p.DedupWindow, v.Life, v.Base, len(hashes)/16, v.CreatedAt, func(k int) *store.Hash { return (*store.Hash)(hashes[16*k:]) }) {
+	h.StoredSegment(&store.Segment{PartitionID: partition, Hashes: hashes}, v)
+}
+
+// StoredSegment adds the ids of a committed segment to the cache.
+func (h *Held) StoredSegment(s *store.Segment, v *store.PushVerdict) {
+	if p := h.part(s.PartitionID); p != nil && h.entry(p).learn(p.DedupWindow, s, v) {
 		h.f.mu.Lock()
 		h.f.clearStaleCacheLocked()
 		h.f.mu.Unlock()

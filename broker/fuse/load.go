@@ -3,10 +3,10 @@ package fuse
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -16,9 +16,10 @@ import (
 //
 // The load needs no lock. Rows are immutable and commit in offset order, so the result is complete up to its last row,
 // and the next push searches only after that. This takes the expensive part of the search out of the row lock. If another
-// broker has written since, only the gap is loaded.
+// broker has written since, only the gap is loaded. A load gives up its slot after each page, so a large window does not
+// delay other partitions.
 
-// loadChunk is how many bytes a load adds between checks for room. It is capped at a sixteenth of the cache.
+// loadChunk is how many bytes a load reads between checks for room. It is capped at a sixteenth of the cache.
 const loadChunk = 256 << 10
 
 // needsLoadLocked reports whether the partition's cache entry should be loaded before its next push. It sets now if that
@@ -34,8 +35,8 @@ func (f *Fuser) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
 	if now.Before(e.notBefore) {
 		return false
 	}
-	if !e.complete && !f.cache.makeRoom(f.cache.limit/10*9, *now) {
-		e.notBefore = now.Add(noRoomPause)
+	if !e.complete && !f.cache.makeRoom(*now) {
+		e.notBefore, e.noRoom = now.Add(noRoomPause), true
 		return false
 	}
 	return true
@@ -49,24 +50,30 @@ func (f *Fuser) startLoadsLocked() {
 			return
 		}
 		f.loads.active++
-		part := wq.part
-		f.workers.Go(func() { f.load(f.loadCtx, wq, part) })
+		part, page := wq.part, &dedup.Page{Offsets: maxPage}
+		if time.Since(f.cache.fullAt) < keepOrdered && !wq.entry.needsAll {
+			page.SkipOrdered = keepOrdered // they would only be evicted
+		}
+		f.workers.Go(func() { f.load(f.loadCtx, wq, part, page) })
 	}
 }
 
-// load brings a write queue's cache entry up to date, and then releases the queue.
-func (f *Fuser) load(ctx context.Context, wq *writeQueue, part store.Partition) {
+// load adds a page to a write queue's cache entry, and then releases the queue.
+func (f *Fuser) load(ctx context.Context, wq *writeQueue, part store.Partition, page *dedup.Page) {
 	e := wq.entry
 	fresh := !e.covers(part.DedupWindow)
 	if fresh {
 		e.reset(part.DedupWindow)
 	}
-	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), e)
+	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), e, page)
 	now := time.Now()
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.loads.active--
+	if page.Remaining > 0 {
+		wq.delayedAt = now
+	}
 	switch {
 	case err == nil && fresh:
 		f.stats.Hydrations++
@@ -98,25 +105,17 @@ var (
 )
 
 // fill adds the rows after the entry's watermark and advances it. A partial load leaves the watermark unchanged.
-func (f *Fuser) fill(ctx context.Context, e *entry) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = fmt.Errorf("read sidecar of partition %d: panic: %v", e.partition, v)
-		}
-	}()
+func (f *Fuser) fill(ctx context.Context, e *entry, page *dedup.Page) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	charged, chunk := e.bytes, min(loadChunk, f.cache.limit/16)
-	full := false
-	upTo, err := f.db.Sidecar(ctx, e.partition, e.window, e.verified, func(row store.SidecarRow) {
+	uncharged, full := 0, false
+	upTo, err := readPage(ctx, f.db, e.partition, e.window, e.verified, page, func(row store.SidecarRow) {
 		if full {
 			return
 		}
-		for i := 0; i+16 <= len(row.Hashes); i += 16 {
-			e.add((*store.Hash)(row.Hashes[i:]), row.Base+int64(i/16), row.CreatedAt)
-		}
-		if e.bytes-charged >= chunk {
-			charged = e.bytes
+		e.add(&row)
+		if uncharged += len(row.Hashes); int64(uncharged) >= min(loadChunk, f.cache.limit/16) {
+			uncharged = 0
 			f.mu.Lock()
 			full = !f.cache.account(e, time.Now())
 			f.mu.Unlock()
@@ -135,6 +134,6 @@ func (f *Fuser) fill(ctx context.Context, e *entry) (err error) {
 	}
 	e.verified = max(e.verified, upTo.Offset, e.top)
 	e.top, e.life = e.verified, upTo.Life
-	e.complete, e.stale = true, false
+	e.complete, e.stale = true, page.Remaining > 0
 	return nil
 }

@@ -162,7 +162,7 @@ func (w *worker) fillLocked(beside int64) int64 {
 	return size - room
 }
 
-// startBlockingCallLocked schedules a blocking call for the write queue's undecided batch.
+// startBlockingCallLocked schedules a blocking call, or a page of a search, for the write queue's undecided batch.
 func (f *Fuser) startBlockingCallLocked(wq *writeQueue) {
 	wq.state = queueInFlight
 	tenant := wq.part.Tenant
@@ -186,12 +186,20 @@ func (f *Fuser) blockingCallLoop() {
 		f.cache.attach(wq)
 		wq.takeLocked(0, true)
 		bt, _ := wq.detachBatchLocked()
-		bt.skips, bt.alone = 0, false
-		f.stats.Solos++
-		f.mu.Unlock()
-		w.batches = append(w.batches, bt)
-		w.flush()
-		f.mu.Lock()
+		if bt.unverified {
+			f.mu.Unlock()
+			f.searchPage(bt)
+			f.mu.Lock()
+			wq.retry = bt
+			f.scheduleLocked(wq, time.Time{})
+		} else {
+			bt.skips, bt.alone = 0, false
+			f.stats.Solos++
+			f.mu.Unlock()
+			w.batches = append(w.batches, bt)
+			w.flush()
+			f.mu.Lock()
+		}
 		f.endBlockingCallLocked(tenant, wq)
 	}
 	f.blocking.active--

@@ -58,6 +58,7 @@ func TestModel(t *testing.T) {
 		sky := &faults{rng: rand.New(rand.NewPCG(seed, 1))}
 
 		db := newFake(t)
+		db.searchLimit = rapid.Int64Range(0, 3).Draw(t, "search limit")
 		for p := range parts {
 			db.parts[p] = &fakePart{}
 		}

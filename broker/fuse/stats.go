@@ -1,5 +1,7 @@
 package fuse
 
+import "time"
+
 // Stats is a snapshot of a Fuser's counters and gauges.
 type Stats struct {
 	Flushes    uint64 // database calls, including blocking ones
@@ -7,17 +9,21 @@ type Stats struct {
 	Stored     uint64 // frames committed
 	Duplicates uint64 // frames that the database found to be duplicates
 	Followers  uint64 // frames that repeated another of their segment
-	CacheHits  uint64 // pushes separated because the cache had one of their ids
+	CacheHits  uint64 // pushes separated because the cache could not rule out one of their ids
 	BusySkips  uint64 // segments skipped because another session held the row
 	Solos      uint64 // segments that waited for their row in a call of their own
 	Splits     uint64 // bisections after a permanent error
 	Seconds    uint64 // flushes that started while another was in flight
 	Hydrations uint64 // partitions loaded into the dedup cache
-	TopUps     uint64 // loads of the gaps that other brokers' writes left in the cache
+	TopUps     uint64 // loads of further pages, and of the gaps that other brokers' writes left in the cache
 	ReadErrors uint64 // cache loads that failed or did not fit
-	Evictions  uint64 // partitions dropped from the cache for room
+	Evictions  uint64 // partitions or time slices dropped from the cache for room
 	Refused    uint64 // pushes refused with wire.BrokerOverloaded
 	Turns      uint64 // how often the turn passed from one tenant to another
+
+	SearchedIDs   uint64        // hashes read by searches outside the shared commits
+	SearchTime    time.Duration // spent in those searches
+	CacheTooSmall bool          // pushes keep searching for ids that did not fit in the cache
 
 	InFlight        int   // flushes
 	Pending         int   // accepted pushes that lack a result
@@ -43,6 +49,7 @@ func (f *Fuser) Stats() Stats {
 	s.CachePartitions = len(f.cache.entries)
 	s.CacheBytes = f.cache.bytes
 	s.Evictions = f.cache.evictions
+	s.CacheTooSmall = f.overflows >= overflowSearches && time.Since(f.overflowAt) < overflowQuiet
 	return s
 }
 

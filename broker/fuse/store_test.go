@@ -40,17 +40,22 @@ func provision(t testing.TB, pool *pgxpool.Pool, n int, window time.Duration) (*
 }
 
 func startReal(t testing.TB, s *store.Store) *fuse.Fuser {
-	f := fuse.New(slog.New(slog.DiscardHandler), s, fuse.Config{}, func([]fuse.Landed) {})
+	f, stop := runFuser(t, s, fuse.Config{})
+	t.Cleanup(stop)
+	return f
+}
+
+func runFuser(t errorReporter, db fuse.Pusher, cfg fuse.Config) (f *fuse.Fuser, stop func()) {
+	f = fuse.New(slog.New(slog.DiscardHandler), db, cfg, func([]fuse.Landed) {})
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- f.Run(ctx) }()
-	t.Cleanup(func() {
+	return f, func() {
 		cancel()
 		if err := <-ended; err != nil {
 			t.Errorf("Run: %v", err)
 		}
-	})
-	return f
+	}
 }
 
 // Two brokers push ids from a small pool to the same partitions. Each id is stored once, and every push gets its offset.

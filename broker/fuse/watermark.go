@@ -1,60 +1,61 @@
 package fuse
 
 import (
-	"math"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
 )
 
-// entry is the dedup cache of one partition. While it is complete, it has every transaction id in the window up to offset
-// verified. It may have false positives but no false negatives: an id that it lacks is not stored up to verified, and an
-// id that it has is not stored before the offset that find returns.
+// entry is the dedup cache of one partition. While it is complete, it covers every transaction id in the window up to
+// offset verified. It may have false positives but no false negatives: up to verified, an id is stored only where locate
+// says that it may be.
 //
-// Ids arrive in offset order and are kept in time slices, each an eighth of the window. A slice is dropped once its
+// Ids arrive in offset order and are kept in time slices, each up to an eighth of the window. A slice is dropped once its
 // newest id has left the window. A partition with little traffic fills one slice per window instead, so it holds only a
 // few small arrays. Ages come from created_at, which never decreases within a partition, so the broker's clock plays no
 // part.
 type entry struct {
-	partition int64
-	uid       uuid.UUID
-	window    time.Duration
-	complete  bool
-	stale     bool    // another broker has written after verified: load the gap before the next push
-	verified  int64   // the watermark
-	life      pg.Life // the database incarnation that the ids came from
-	top       int64   // the highest offset added
-	slices    []slice
-	bytes     int64     // of the slices
-	notBefore time.Time // no load before this time
-	expected  time.Time // when ExpectOtherWriters last made it stale
+	partition  int64
+	uid        uuid.UUID
+	window     time.Duration
+	complete   bool
+	noRoom     bool      // it is empty because it did not fit
+	stale      bool      // there are rows after verified: load them before the next push
+	verified   int64     // the watermark
+	life       pg.Life   // the database incarnation that the ids came from
+	top        int64     // the highest offset added
+	reloadedAt time.Time // when it was last emptied to get its evicted ids back
+	notBefore  time.Time // no load before this time
+	expected   time.Time // when ExpectOtherWriters last made it stale
+
+	// mu lets the cache evict slices of a pinned entry. It guards these fields and changes of window, and comes after Fuser.mu.
+	mu                     sync.Mutex
+	slices                 []slice
+	bytes, tableBytes, ids int64 // sums over the slices
 
 	// Guarded by Fuser.mu (see cache).
+	needsAll   bool // its ordered ids do not arrive in order, so none is spare
 	pinned     bool // a write queue is using it
 	dropped    bool // removed from the cache; it must not be used for another push
 	charge     int64
+	usage      usage // as of the last change of charge
+	index      int   // in cache.victims
 	usedAt     time.Time
 	prev, next *entry
 }
 
-const (
-	sliceParts = 8
-	// minSliceIDs is how many ids a slice takes before another begins within the window.
-	minSliceIDs = 32
-	// skew is how much longer than the window ids are kept.
-	skew = 5 * time.Second
-	// sliceBytes is the memory charged for a slice without its arrays.
-	sliceBytes = 80
-)
-
 // reset empties the entry, to be filled for window.
 func (e *entry) reset(window time.Duration) {
-	e.window, e.complete, e.stale, e.life = window, false, false, 0
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.window, e.complete, e.stale, e.noRoom, e.life = window, false, false, false, 0
 	e.verified, e.top = -1, -1
-	e.slices, e.bytes = nil, 0
+	e.slices, e.bytes, e.tableBytes, e.ids = nil, 0, 0, 0
 }
 
 // covers reports whether the entry's watermark is valid for a dedup window of this length.
@@ -65,9 +66,20 @@ func (e *entry) covers(window time.Duration) bool {
 // watermark returns the watermark of a complete entry.
 func (e *entry) watermark() store.Watermark { return store.Watermark{Offset: e.verified, Life: e.life} }
 
-// learn records n ids stored from offset base by the given database incarnation. It reports whether the database has
-// changed incarnation or lost data. e may be nil.
-func (e *entry) learn(window time.Duration, life pg.Life, base int64, n int, createdAt time.Time, hash func(k int) *store.Hash) (rewound bool) {
+// watermarkFor returns the watermark up to which none of ids is stored.
+func (e *entry) watermarkFor(ids []dedup.ID) store.Watermark {
+	verified := e.watermark()
+	e.locate(ids, func(_ int, from, _ int64, evicted bool) bool {
+		verified = verified.Below(from)
+		return !evicted // an evicted slice matches from its base, and later slices start after that
+	})
+	return verified
+}
+
+// learn records the ids of a stored segment. It reports whether the database has changed incarnation or lost data. e may
+// be nil.
+func (e *entry) learn(window time.Duration, s *store.Segment, v *store.PushVerdict) (rewound bool) {
+	base, life := v.Base, v.Life
 	switch {
 	case e == nil:
 		return false
@@ -82,69 +94,7 @@ func (e *entry) learn(window time.Duration, life pg.Life, base int64, n int, cre
 		e.reset(window)
 		e.complete, e.life = true, life
 	}
-	for k := range n {
-		e.add(hash(k), base+int64(k), createdAt)
-	}
-	e.verified = base + int64(n) - 1
+	e.verified = base + int64(len(s.Hashes)/16) - 1
+	e.add(&store.SidecarRow{Base: base, End: e.verified, CreatedAt: v.CreatedAt, Hashes: s.Hashes, IDRanges: s.IDRanges})
 	return false
-}
-
-// add records the id stored at offset. Offsets at or below top are known and skipped.
-func (e *entry) add(h *store.Hash, offset int64, createdAt time.Time) {
-	if offset <= e.top {
-		return
-	}
-	e.top = offset
-	at := createdAt.UnixMilli()
-	s := e.current(at, offset)
-	before := s.table.bytes()
-	s.newest = max(s.newest, at)
-	s.table.add(fingerprint(h), uint32(offset-s.base))
-	e.bytes += s.table.bytes() - before
-}
-
-// current returns the slice for an id created at the given time. When it starts a new slice, it drops those that have
-// left the window.
-func (e *entry) current(at, offset int64) *slice {
-	if n := len(e.slices); n > 0 {
-		s := &e.slices[n-1]
-		age, window := at-s.start, e.window.Milliseconds()
-		full := age >= window/sliceParts && s.table.n >= minSliceIDs
-		if !full && age < window && offset-s.base <= math.MaxUint32 {
-			return s
-		}
-	}
-	cutoff := at - (e.window + skew).Milliseconds()
-	drop := 0
-	for drop < len(e.slices) && e.slices[drop].newest < cutoff {
-		e.bytes -= e.slices[drop].table.bytes() + sliceBytes
-		drop++
-	}
-	if drop > 0 {
-		kept := copy(e.slices, e.slices[drop:])
-		clear(e.slices[kept:])
-		e.slices = e.slices[:kept]
-	}
-	e.slices = append(e.slices, slice{start: at, newest: at, base: offset})
-	e.bytes += sliceBytes
-	return &e.slices[len(e.slices)-1]
-}
-
-// find returns a lower bound on the offset at which the id is stored, or false if it is not stored.
-func (e *entry) find(h *store.Hash) (int64, bool) {
-	fp := fingerprint(h)
-	for i := range e.slices {
-		s := &e.slices[i]
-		if off, ok := s.table.find(fp); ok {
-			return s.base + int64(off), true
-		}
-	}
-	return 0, false
-}
-
-// slice holds the ids of one time interval.
-type slice struct {
-	start, newest int64 // created_at of its first and of its latest id, Unix milliseconds
-	base          int64 // offset of its first id
-	table         table
 }

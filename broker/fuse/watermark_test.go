@@ -7,9 +7,24 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 )
+
+// addHash adds a row with one unordered id.
+func (e *entry) addHash(h *store.Hash, offset int64, at time.Time) {
+	e.add(&store.SidecarRow{Base: offset, End: offset, CreatedAt: at, Hashes: h[:], IDRanges: []byte{0}})
+}
+
+// find returns the first offset at which an unordered id may be stored.
+func (e *entry) find(h *store.Hash) (offset int64, ok bool) {
+	e.locate([]dedup.ID{{Hash: *h}}, func(_ int, from, _ int64, _ bool) bool {
+		offset, ok = from, true
+		return false
+	})
+	return offset, ok
+}
 
 // The cache has no false negatives within the window, and find never returns an offset after the first occurrence.
 func TestCacheEntryKeepsEveryIDInItsWindow(t *testing.T) {
@@ -30,11 +45,14 @@ func TestCacheEntryKeepsEveryIDInItsWindow(t *testing.T) {
 			now = now.Add(time.Duration(rapid.Int64Range(0, int64(window)/4).Draw(t, "elapsed")))
 			for range rapid.IntRange(0, 80).Draw(t, "burst") {
 				h := segment.HashID(fmt.Sprint(rapid.IntRange(0, 3000).Draw(t, "id")))
-				e.add(&h, offset, now)
+				e.addHash(&h, offset, now)
 				model[h] = append(model[h], stored{offset, now})
 				offset++
 			}
-			since := now.Add(-window)
+			if rapid.IntRange(0, 9).Draw(t, "evict") == 9 {
+				e.evictSlice()
+			}
+			since, evicted := now.Add(-window), e.usageLocked().evicted > 0
 			for h, all := range model {
 				got, ok := e.find(&h)
 				for _, s := range all {
@@ -46,13 +64,13 @@ func TestCacheEntryKeepsEveryIDInItsWindow(t *testing.T) {
 					}
 					break
 				}
-				if ok && got > all[len(all)-1].offset {
+				if ok && !evicted && got > all[len(all)-1].offset {
 					t.Fatalf("find = %d, but it was never stored behind %d", got, all[len(all)-1].offset)
 				}
 			}
 			var bytes int64
 			for _, s := range e.slices {
-				bytes += sliceBytes + s.table.bytes()
+				bytes += s.bytes()
 			}
 			if bytes != e.bytes {
 				t.Fatalf("%d bytes accounted, %d held", e.bytes, bytes)
@@ -80,7 +98,7 @@ func TestAnEntryStaysSmall(t *testing.T) {
 			end := now.Add(max(3*time.Hour, 10*tt.every))
 			for offset := int64(0); now.Before(end); offset++ {
 				h := segment.HashID(fmt.Sprint(offset))
-				e.add(&h, offset, now)
+				e.addHash(&h, offset, now)
 				now = now.Add(tt.every)
 			}
 			t.Logf("%d bytes in %d slices", e.bytes, len(e.slices))
@@ -117,7 +135,7 @@ func BenchmarkEntryFind(b *testing.B) {
 	const n = 1 << 20
 	for i := range int64(n) {
 		h := segment.HashID(fmt.Sprint(i))
-		e.add(&h, i, now.Add(time.Duration(i)*time.Hour/n))
+		e.addHash(&h, i, now.Add(time.Duration(i)*time.Hour/n))
 	}
 	b.Logf("%.1f bytes per id", float64(e.bytes)/n)
 	hashes := make([]store.Hash, 4096)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -19,7 +20,7 @@ type push struct {
 	frames []segment.Frame
 	out    []Result
 	done   func()
-	hashes []store.Hash
+	ids    []dedup.ID
 	tenant uuid.UUID
 	window time.Duration // how far back to search if it may be stored already; otherwise 0
 	bytes  int64         // cost while pending
@@ -41,14 +42,14 @@ func newPush(frames []segment.Frame, out []Result, done func()) *push {
 // do not fit a segment.
 func (q *push) weigh() *wire.Error {
 	q.bytes = 0
-	q.hashes = q.hashes[:0]
+	q.ids = q.ids[:0]
 	for i := range q.frames {
 		fr := &q.frames[i]
 		if len(fr.TransactionID) > segment.MaxText || len(fr.ProducerSub) > segment.MaxText || len(fr.TraceID) > segment.MaxText {
 			return wire.Errorf(wire.InvalidRequest, "a transaction, producer or trace id is longer than %d bytes", segment.MaxText)
 		}
 		q.bytes += int64(len(fr.TransactionID)+len(fr.Payload)+len(fr.ProducerSub)+len(fr.TraceID)) + frameCost
-		q.hashes = append(q.hashes, segment.HashID(fr.TransactionID))
+		q.ids = append(q.ids, dedup.IDOf(fr))
 	}
 	if q.bytes > segment.MaxBody/2 {
 		return wire.Errorf(wire.PayloadTooLarge, "the messages for one partition are larger than %d bytes", segment.MaxBody/2)
@@ -65,11 +66,11 @@ func (q *push) refuse(e *wire.Error) {
 }
 
 func (q *push) free() {
-	if cap(q.hashes) > 4096 {
-		q.hashes = nil
+	if cap(q.ids) > 4096 {
+		q.ids = nil
 	}
 	q.frames, q.out, q.done, q.window, q.span, q.producer = nil, nil, nil, 0, tracing.Span{}, nil
-	poison.Values(q.hashes)
+	poison.Values(q.ids)
 	pushes.Put(q)
 }
 
@@ -93,11 +94,12 @@ type writeQueue struct {
 	batch *batch // its batch in the bundle that is being filled
 	taken int    // the pushes in that batch
 
-	unsure       []*push // may be stored already, whatever the cache says; guarded by Fuser.mu
-	suspects     []*push // probable duplicates: the cache has one of their ids
-	suspectsNext bool    // the last segment had no suspects, so they go next
-	retry        *batch  // the frames that the last flush left without a result
-	entry        *entry  // nil without a dedup window
+	unsure       []*push   // may be stored already, whatever the cache says; guarded by Fuser.mu
+	suspects     []*push   // probable duplicates: the cache cannot rule out one of their ids
+	suspectsNext bool      // the last segment had no suspects, so they go next
+	retry        *batch    // the frames that the last flush left without a result
+	entry        *entry    // nil without a dedup window
+	delayedAt    time.Time // when a long search or load last held up its pushes
 
 	holders []*holder // waiting calls of Hold; guarded by Fuser.mu
 	wasHeld bool      // a holder had it last, so pushes go next
@@ -126,12 +128,14 @@ func (f *Fuser) scheduleLocked(wq *writeQueue, now time.Time) {
 	switch {
 	case wq.retry != nil && wq.retry.alone:
 		f.startBlockingCallLocked(wq)
-	case wq.retry != nil:
+	case wq.retry != nil && !wq.retry.unverified:
 		f.makeReadyLocked(wq)
 	case f.needsLoadLocked(wq, &now):
 		wq.state = queueLoading
 		f.loads.queue.Push(wq.part.Tenant, wq)
 		f.startLoadsLocked()
+	case wq.retry != nil:
+		f.startBlockingCallLocked(wq)
 	case f.grantLocked(wq):
 	case wq.hasPushes():
 		f.makeReadyLocked(wq)

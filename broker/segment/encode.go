@@ -23,6 +23,7 @@ type Frame struct {
 	TraceID       string // "" none; at most MaxText bytes; a canonical lower-case UUID takes 16 bytes
 	Encrypted     bool   // Payload is an encryption envelope, not what the sender wrote
 	Added         uint16 // bytes by which it is longer than what was sent; for the books of the encoding side, not stored
+	NewID         bool   // the broker has generated TransactionID for this request, so no older message has it; not stored
 
 	ID uuid.UUID // a message id assigned before the message had an offset; zero: computed, see MessageID
 }

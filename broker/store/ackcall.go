@@ -70,6 +70,9 @@ func (s *Store) ackCompleted(ctx context.Context, b *ackBundle, jobs []*ackJob) 
 func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob) error {
 	width := int64(ackWidth)
 	if jobs[0].state == ackWideSearch {
+		if sharedByTenants(ctx) {
+			return longSearchError()
+		}
 		width = ackWidthUnlimited
 		if err := s.enterWide(ctx); err != nil {
 			return err

@@ -2,8 +2,10 @@ package store
 
 import (
 	"context"
+	"encoding/binary"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/internal/pg"
 )
 
@@ -12,6 +14,21 @@ type SidecarRow struct {
 	Base, End int64
 	CreatedAt time.Time
 	Hashes    []byte // 16 × (End-Base+1); valid during the call only
+	IDRanges  []byte // as in Segment; valid during the call only
+}
+
+// appendHashes appends an element of queen.push_bundle's p_hashes, whose comment has the format.
+func appendHashes(dst, hashes, idRanges []byte, matches []Dup) []byte {
+	dst = append(dst, hashes...)
+	if len(matches) > 0 {
+		dst = append(dst, 'm')
+		for _, m := range matches {
+			dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(dst, uint32(m.Frame)), uint64(m.Offset))
+		}
+	} else if len(idRanges) > 0 {
+		dst = append(append(dst, 'r'), idRanges...)
+	}
+	return dst
 }
 
 // skewSlack widens the window of a hydration: the window of a later probe begins earlier than the one read here when
@@ -19,23 +36,28 @@ type SidecarRow struct {
 const skewSlack = 5 * time.Second
 
 // No lock. Index: log_txns_pkey from the row that covers the bound, else from the first. One snapshot serves the
-// partition row and the sidecar rows, and a push commits both together: every row up to last_offset is among them.
-var sidecar = hotStatement("sidecar", `SELECT p.last_offset, t.base_offset, t.end_offset, t.created_at, t.hashes
+// partition row and the sidecar rows, and a push commits both together: every row up to the page's end is among them.
+// The lateral join keeps the index's order, where an outer ORDER BY would sort the page again.
+var sidecar = hotStatement("sidecar", `SELECT p.last_offset, page.last, t.*
 FROM queen.log_partitions p
-LEFT JOIN queen.log_txns t ON t.partition_id = p.id
-  AND t.end_offset > $2
-  AND t.created_at >= now() - $3::bigint * interval '1 microsecond'
-  AND t.base_offset >= coalesce((
-    SELECT c.base_offset FROM queen.log_txns c
-    WHERE c.partition_id = $1 AND c.base_offset <= $2 ORDER BY c.base_offset DESC LIMIT 1), 0)
-WHERE p.id = $1 AND queen.owns_queue(($4::uuid[])[1], p.queue_id)
-ORDER BY t.base_offset`, false)
+CROSS JOIN LATERAL (SELECT least(p.last_offset, greatest($2::bigint, p.txns_start - 1) + $5::bigint) AS last) page
+LEFT JOIN LATERAL (
+  SELECT t.base_offset, t.end_offset, t.created_at, t.id_ranges,
+    CASE WHEN $6::bigint > 0 AND t.id_ranges >= '\x01' AND t.created_at < p.last_created_at - $6 * interval '1 microsecond' THEN NULL ELSE t.hashes END
+  FROM queen.log_txns t
+  WHERE t.partition_id = p.id AND t.end_offset > $2 AND t.base_offset <= page.last
+    AND t.created_at >= greatest(now(), p.last_created_at) - $3::bigint * interval '1 microsecond'
+    AND t.base_offset >= coalesce((
+      SELECT c.base_offset FROM queen.log_txns c
+      WHERE c.partition_id = $1 AND c.base_offset <= $2 ORDER BY c.base_offset DESC LIMIT 1), 0)
+  ORDER BY t.base_offset) t ON true
+WHERE p.id = $1 AND queen.owns_queue(($4::uuid[])[1], p.queue_id)`, false)
 
 // Sidecar reads the hashes of a partition within window and with end offset above after (-1: all), oldest first,
 // without a lock. It returns the partition's last offset as of the same snapshot: every row up to it that the window
 // holds was given to each. A push may then offer it as Verified, since rows are immutable and only purged.
 // A partition that does not exist has no rows and ends at -1. The read obeys ctx; on an error what each saw is a
-// prefix and vouches for nothing.
+// prefix and vouches for nothing. The broker's own calls may be limited to a page, by a value in ctx.
 func (s *Store) Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(SidecarRow)) (upTo Watermark, err error) {
 	upTo.Offset = -1
 	conn, err := s.acquire(ctx, sidecar.op)
@@ -43,17 +65,24 @@ func (s *Store) Sidecar(ctx context.Context, partition int64, window time.Durati
 		return upTo, err
 	}
 	defer conn.Release()
+	page := dedup.PageOf(ctx)
+	if !page.ExactWindow {
+		window += skewSlack
+	}
 	c := newCall()
 	defer c.release()
 	c.int8(partition)
 	c.int8(after)
-	c.int8((window + skewSlack).Microseconds())
+	c.int8(window.Microseconds())
 	c.contextOwner(ctx)
+	c.int8(page.Offsets)
+	c.int8(page.SkipOrdered.Microseconds())
 	last := int64(-1)
 	err = runOn(ctx, conn.Conn(), sidecar, c, func(row [][]byte) {
-		last = asInt8(row[0])
-		if row[1] != nil {
-			each(SidecarRow{Base: asInt8(row[1]), End: asInt8(row[2]), CreatedAt: asTime(row[3]), Hashes: row[4]})
+		last = asInt8(row[1])
+		page.Remaining = asInt8(row[0]) - last
+		if row[2] != nil {
+			each(SidecarRow{Base: asInt8(row[2]), End: asInt8(row[3]), CreatedAt: asTime(row[4]), IDRanges: row[5], Hashes: row[6]})
 		}
 	})
 	if err != nil {

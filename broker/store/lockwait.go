@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -76,4 +77,16 @@ func (s *Store) runLimited(ctx context.Context, conn *pgx.Conn, e execution) err
 func callerRepeats(ctx context.Context, err error) bool {
 	_, limited := dbwork.LockWaitOf(ctx)
 	return limited && pg.LockTimeout(err)
+}
+
+// sharedByTenants reports whether other tenants wait for the store call of ctx.
+func sharedByTenants(ctx context.Context) bool {
+	wait, limited := dbwork.LockWaitOf(ctx)
+	return limited && !wait.Alone
+}
+
+// longSearchError refuses a long search of hashes while other tenants wait. The caller treats it as a lock timeout, and so
+// repeats the call in a statement of its tenant alone.
+func longSearchError() error {
+	return pg.LockError(errors.New("a long search of transaction ids needs a statement of its own"))
 }

@@ -34,6 +34,7 @@ type Move struct {
 	Verified  Watermark   // as in Segment
 	Blob      []byte      // the letters as one segment
 	Hashes    []byte
+	IDRanges  []byte   // as in Segment
 	Sealed    bool     // every payload in Blob is encrypted
 	Redrive   *Redrive // what it is a part of; nil: a replay by hand
 }
@@ -81,7 +82,7 @@ func (s *Store) MoveLetters(ctx context.Context, m *Move) (MoveVerdict, error) {
 	}
 	err = commitRows(ctx, conn.Conn(), op, moveLetters, []any{
 		m.Tenant, redrive, fence, redriveLease.Milliseconds(), m.Letters, m.Partition.ID, m.RawBytes, m.Verified.in(pg.LifeOf(conn.Conn())),
-		m.Partition.DedupWindow.Microseconds(), m.Blob, m.Hashes, m.Sealed, optionalUUID(m.Partition.UID),
+		m.Partition.DedupWindow.Microseconds(), m.Blob, appendHashes(nil, m.Hashes, m.IDRanges, nil), m.Sealed, optionalUUID(m.Partition.UID),
 	}, func(rows pgx.Rows) error {
 		var outcome int
 		var frame *int

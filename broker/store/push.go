@@ -130,6 +130,8 @@ func (v *PushVerdict) read(row [][]byte, life pg.Life) {
 	case PushDuplicate:
 		v.LastOffset = asInt8(row[4])
 		v.Dups = append(v.Dups, Dup{Frame: int(asInt4(row[2])), Offset: asInt8(row[3]), CreatedAt: asTime(row[5]), Cancelled: asBool(row[6])})
+	case PushUnverified:
+		v.LastOffset = asInt8(row[4])
 	case PushFenced:
 		v.Fenced = append(v.Fenced, asInt8(row[3]))
 	}
@@ -164,7 +166,12 @@ func (c *call) transactionSegments(segs []Segment, order []int, life pg.Life) {
 	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
 	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
 	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
+	var hashes []byte
+	c.byteas(n, func(i int) []byte {
+		s := &segs[order[i]]
+		hashes = appendHashes(hashes[:0], s.Hashes, s.IDRanges, s.Matches)
+		return hashes
+	})
 }
 
 // lockNotAvailable is the SQLSTATE of a lock_timeout that ran out.

@@ -126,7 +126,7 @@ func (c *Cycle) args(order []int, life Life) []any {
 		arrayOf(order, func(i int) int64 { return c.Pushes[i].Verified.in(life) }),
 		arrayOf(order, func(i int) int64 { return c.Pushes[i].DedupWindow.Microseconds() }),
 		arrayOf(order, func(i int) []byte { return c.Pushes[i].Blob }),
-		arrayOf(order, func(i int) []byte { return c.Pushes[i].Hashes }),
+		arrayOf(order, func(i int) []byte { return appendHashes(nil, c.Pushes[i].Hashes, c.Pushes[i].IDRanges, nil) }),
 		arrayOf(order, func(i int) bool { return c.Pushes[i].Sealed }),
 		ack.Delay.Milliseconds(),
 		arrayOf(order, func(i int) pgtype.UUID { return optionalUUID(c.Pushes[i].PartitionUID) }),

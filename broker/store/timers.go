@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -19,8 +20,10 @@ import (
 var (
 	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
 FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14)`)
+	// The condition names no column, so PostgreSQL checks it before it calls the routine.
 	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging, overdue
-FROM queen.push_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)`)
+FROM queen.push_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)
+WHERE NOT ($20 AND queen.needs_long_search($6, $15, $18, $16, $17))`)
 	confirmTimers = statement(`SELECT FROM queen.confirm_timers($1)`)
 )
 
@@ -98,7 +101,7 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall, loc
 		}
 		sql, args := applyTimersCall, calls[i].args()
 		if calls[i].pushes() {
-			sql, args = pushTimersCall, append(args, calls[i].dedupArgs(pg.LifeOf(conn))...)
+			sql, args = pushTimersCall, append(append(args, calls[i].dedupArgs(pg.LifeOf(conn))...), sharedByTenants(ctx))
 		}
 		batch.Queue(sql, args...).QueryRow(func(row pgx.Row) error { return calls[i].scan(row, &outcomes[i]) })
 	}
@@ -207,7 +210,10 @@ func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
 	if c.pushes() {
 		into = append(into, &duplicates, &pendingIDs, &pendingTimes, &c.RepeatsCancelled, &c.SlowGroups.Lagging, &c.SlowGroups.Overdue)
 	}
-	if err := row.Scan(into...); err != nil {
+	if err := row.Scan(into...); errors.Is(err, pgx.ErrNoRows) {
+		out.Err = longSearchError()
+		return nil
+	} else if err != nil {
 		return err
 	}
 	switch refused {

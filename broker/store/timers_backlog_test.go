@@ -90,7 +90,7 @@ func (w *world) timerBacklog(n int) []jobRead {
 		{"next beside a lock", nextTimers, []any{locked, time.Second}, 1},
 		{"page", delayedJobs, []any{w.tenant, "campaign", nil, "campaign", *at, at.Add(3*time.Minute + time.Duration(n-100)*time.Microsecond), "", 10, 1 << 20, true}, 10},
 		{"cancel", "SELECT queen.end_delay($1, 'campaign', NULL, NULL, 'p', 'finished', true)", []any{w.tenant}, 1},
-		{"push", pushTimersCall, append(timed.args(), timed.dedupArgs(0)...), 1},
+		{"push", pushTimersCall, append(append(timed.args(), timed.dedupArgs(0)...), true), 1},
 		{"schedule", applyTimersCall, timed.args(), 1},
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
 )
@@ -109,7 +110,7 @@ func fireArgs(batches []*TimerBatch, wait bool) []any {
 	var ids [][16]byte
 	for i, b := range batches {
 		partitions[i], counts[i], tenants[i], sealed[i] = b.Partition.ID, int32(len(b.Frames)), b.Partition.Tenant, true
-		blobs[i], hashes[i] = segment.Encode(nil, b.Frames), segment.AppendHashes(nil, b.Frames)
+		blobs[i], hashes[i] = segment.Encode(nil, b.Frames), appendHashes(nil, segment.AppendHashes(nil, b.Frames), dedup.Encode(b.Frames), nil)
 		rows = append(rows, b.rows...)
 		for _, f := range b.Frames {
 			sizes[i] += int64(f.StoredBytes())

@@ -339,6 +339,14 @@ groups:
           summary: '{{ $labels.instance }} quarantined spooled records.'
           description: 'They are damaged, invalid or too old to deduplicate. The runbook shows how to list and replay them.'
           runbook: docs/operations/runbook.md#queengatespoolquarantine
+      - alert: QueengateDedupCacheTooSmall
+        expr: 'max_over_time(queengate_broker_dedup_cache_too_small[2m]) == 1 and rate(queengate_broker_dedup_search_seconds_total[5m]) > 0.02'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Pushes on {{ $labels.instance }} keep searching the database for duplicates.'
+          description: 'Raise broker.dedup_cache_mb, or shorten the deduplication window of the queue that the broker log names.'
+          runbook: docs/operations/runbook.md#queengatededupcachetoosmall
       - alert: QueengateControlDatabaseConflict
         expr: 'increase(queengate_broker_control_conflicts_total[2m]) > 10'
         labels: {severity: critical}

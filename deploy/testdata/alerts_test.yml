@@ -171,6 +171,21 @@ tests:
         eval_time: 70m
         exp_samples: []
 
+  - name: only lasting and costly searches for evicted ids need a larger dedup cache
+    interval: 1m
+    input_series:
+      - {series: 'queengate_broker_dedup_cache_too_small{instance="slow"}', values: 1x20}
+      - {series: 'queengate_broker_dedup_search_seconds_total{instance="slow"}', values: 0+30x20}
+      - {series: 'queengate_broker_dedup_cache_too_small{instance="cheap"}', values: 1x20}
+      - {series: 'queengate_broker_dedup_search_seconds_total{instance="cheap"}', values: 0+0.1x20}
+      - {series: 'queengate_broker_dedup_cache_too_small{instance="retries"}', values: 0x20}
+      - {series: 'queengate_broker_dedup_search_seconds_total{instance="retries"}', values: 0+30x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QueengateDedupCacheTooSmall", instance="slow"}', value: 1}
+
   - name: a mail server does not relay, and the only email is retried every 15 minutes
     interval: 1m
     input_series:

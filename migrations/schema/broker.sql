@@ -457,6 +457,7 @@ CREATE TABLE queen.log_txns (
     end_offset bigint NOT NULL,
     created_at timestamp with time zone NOT NULL,
     hashes bytea NOT NULL,
+    id_ranges bytea,
     PRIMARY KEY (partition_id, base_offset)
 );
 

@@ -8,6 +8,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
@@ -158,7 +159,7 @@ func (api *API) newMove(tenant uuid.UUID, to store.Partition, producer string, l
 			return nil, err
 		}
 	}
-	m.Blob, m.Hashes = segment.Encode(nil, frames), segment.AppendHashes(nil, frames)
+	m.Blob, m.Hashes, m.IDRanges = segment.Encode(nil, frames), segment.AppendHashes(nil, frames), dedup.Encode(frames)
 	return m, nil
 }
 

@@ -103,7 +103,7 @@ func frames(b *kafkawire.Batch, subject string) []segment.Frame {
 	for i, content := range b.Contents {
 		out[i] = segment.Frame{Payload: content, ProducerSub: subject}
 		if b.ProducerID < 0 {
-			out[i].TransactionID = httpkit.NewUUID().String()
+			out[i].TransactionID, out[i].NewID = httpkit.NewUUID().String(), true
 		} else {
 			out[i].TransactionID = string(strconv.AppendInt(prefix, (int64(b.Sequence)+int64(i))&math.MaxInt32, 10))
 		}

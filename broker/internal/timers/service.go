@@ -76,6 +76,7 @@ func New(deps Deps) *Service {
 			Name: "timers", Max: maxCallsPerCommit, Run: deps.Commit, Waits: deps.Waits,
 			Observe: func(_ int, d time.Duration) { commitTime.Observe(d.Seconds()) },
 			Keys:    func(*store.TimerCall, func(struct{})) {}, // calls run one after the other, so none conflict
+			Locked:  func(o store.TimerOutcome) bool { return o.Err != nil && dbwork.LockTimeout(o.Err) },
 			Cost:    func(c *store.TimerCall) int64 { return int64(len(c.Writes)) },
 			Items:   func(c *store.TimerCall) int { return len(c.Writes) },
 		}, deps.Weights.Of),

@@ -1,5 +1,27 @@
 -- Delayed jobs, which are pending timers: docs/adr/0057-rate-limits-and-delayed-pushes.md.
 
+-- needs_long_search reports whether queen.log_holders, with the same arguments, may read more hashes than a shared commit allows.
+CREATE OR REPLACE FUNCTION queen.needs_long_search(p_partitions bigint[], p_hashes bytea[], p_until text[], p_verified bigint[], p_windows bigint[])
+RETURNS boolean LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    r record;
+BEGIN
+    FOR r IN
+        SELECT o.id, o.until, p.last_offset - o.allowed AS bound
+          FROM (SELECT o.id, o.until, min(o.verified) AS verified, queen.shared_search_limit(count(*)) AS allowed
+                  FROM unnest(p_partitions, p_hashes, p_until, p_verified, p_windows) AS o (id, hash, until, verified, span)
+                 WHERE o.hash IS NOT NULL AND o.span > 0 GROUP BY 1, 2) o
+         CROSS JOIN LATERAL queen.partition_row(o.id) p
+         WHERE p.last_offset - greatest(o.verified, p.txns_start - 1) > o.allowed
+    LOOP
+        -- With dedupUntil, only the backlog is read.
+        IF r.until = '' OR EXISTS (SELECT FROM queen.reader_cursors(r.id) g WHERE coalesce(g.committed, -1) < r.bound) THEN
+            RETURN true;
+        END IF;
+    END LOOP;
+    RETURN false;
+END $$;
+
 -- push_delayed is queen.apply_timers for a request with delayed pushes. p_hashes[i] is the hash of such a push's transaction id, and NULL
 -- for another operation and for a push that cannot be a duplicate. p_until, p_verified and p_windows are as in queen.log_holders.
 --

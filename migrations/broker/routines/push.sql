@@ -1,5 +1,6 @@
 -- queen.push_probe finds the frames of the segments at p_ordinals that the sidecar holds already, each with its lowest
--- original offset. The caller holds the partitions' row locks, so that nothing is added while it reads.
+-- original offset. The caller holds the partitions' row locks, so that nothing is added while it reads. It reads in growing
+-- steps, and leaves a segment once it has found all its frames.
 --
 -- The planner cannot know how many hashes there are on either side, and only one plan is good for all: stream the
 -- sidecar past a hash table of what is offered. Hence the settings, and the OFFSET 0 that keeps subqueries apart. Left
@@ -11,40 +12,83 @@ CREATE OR REPLACE FUNCTION queen.push_probe(
 ) RETURNS TABLE (ordinal integer, frame integer, at_offset bigint, created_at timestamptz)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_mergejoin = off SET enable_memoize = off SET jit = off AS $$
 #variable_conflict use_column
+DECLARE
+    v_from  bigint := 0; -- a step reads the rows that start after v_from and up to v_to, counted from each segment's bound
+    v_to    bigint := 1024;
+    v_left  integer[] := p_counts; -- frames not found, by ordinal
+    v_found bigint[] := '{}';      -- ordinal << 32 | frame
+BEGIN
+    WHILE p_ordinals IS NOT NULL LOOP
+        FOR ordinal, frame, at_offset, created_at IN
+            WITH segment AS (
+                SELECT i.ordinal::integer AS ordinal, i.id, i.count, p_hashes[i.ordinal] AS hashes,
+                    greatest(i.verified, p.txns_start - 1) AS above,
+                    greatest(p_now, p.last_created_at) - i.time_window * interval '1 microsecond' AS since
+                FROM unnest(p_partitions, p_counts, p_verified, p_windows) WITH ORDINALITY AS i (id, count, verified, time_window, ordinal)
+                JOIN queen.log_partitions p ON p.id = i.id
+                WHERE i.ordinal = ANY (p_ordinals)
+            ), offered AS MATERIALIZED (
+                SELECT s.ordinal, f.frame, substring(s.hashes FROM 16 * f.frame + 1 FOR 16) AS hash
+                FROM segment s CROSS JOIN generate_series(0, s.count - 1) AS f (frame)
+                WHERE (s.ordinal::bigint << 32 | f.frame) NOT IN (SELECT unnest(v_found))
+            )
+            SELECT DISTINCT ON (o.ordinal, o.frame) o.ordinal, o.frame, n.at_offset, n.created_at
+            FROM (
+                SELECT s.ordinal, r.base_offset + k.frame AS at_offset, r.created_at,
+                    substring(r.hashes FROM 16 * k.frame + 1 FOR 16) AS hash
+                FROM segment s
+                CROSS JOIN LATERAL (
+                    SELECT t.base_offset, t.end_offset, t.created_at,
+                        t.hashes || ''::bytea AS hashes -- fetches a large value once, not once per slice
+                    FROM queen.log_txns t
+                    WHERE t.partition_id = s.id AND t.end_offset > s.above AND t.created_at >= s.since AND t.base_offset <= s.above + v_to
+                      -- From the row that covers the bound, else the first: ranges are disjoint and ascend.
+                      AND t.base_offset >= CASE WHEN v_from > 0 THEN s.above + v_from + 1 ELSE coalesce((
+                          SELECT c.base_offset FROM queen.log_txns c
+                          WHERE c.partition_id = s.id AND c.base_offset <= s.above ORDER BY c.base_offset DESC LIMIT 1), 0) END
+                    OFFSET 0
+                ) r
+                CROSS JOIN LATERAL generate_series(0, (r.end_offset - r.base_offset)::integer) AS k (frame)
+                OFFSET 0
+            ) n
+            JOIN offered o ON o.ordinal = n.ordinal AND o.hash = n.hash
+            ORDER BY o.ordinal, o.frame, n.at_offset
+        LOOP
+            v_left[ordinal] := v_left[ordinal] - 1;
+            v_found := v_found || (ordinal::bigint << 32 | frame);
+            RETURN NEXT;
+        END LOOP;
+        SELECT array_agg(i.n) INTO p_ordinals FROM unnest(p_ordinals) AS i (n) CROSS JOIN LATERAL queen.partition_row(p_partitions[i.n]) p
+        WHERE v_left[i.n] > 0 AND p.last_offset > greatest(p_verified[i.n], p.txns_start - 1) + v_to;
+        v_from := v_to;
+        v_to := 2 * v_to;
+    END LOOP;
+END
+$$;
+
+-- shared_search_limit is how many hashes a shared commit may search for p_count ids. It leaves room for the pushes that other
+-- brokers store between two of this one.
+CREATE OR REPLACE FUNCTION queen.shared_search_limit(p_count bigint) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$ SELECT 512 + 4 * p_count $$;
+
+-- confirm_matches is push_probe for the matches that follow a segment's hashes. It reads one hash for each.
+CREATE OR REPLACE FUNCTION queen.confirm_matches(p_partition bigint, p_count integer, p_window bigint, p_hashes bytea, p_now timestamptz)
+RETURNS TABLE (frame integer, at_offset bigint, created_at timestamptz)
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+#variable_conflict use_column
 BEGIN
     RETURN QUERY
-    WITH segment AS (
-        SELECT i.ordinal::integer AS ordinal, i.id, i.count, p_hashes[i.ordinal] AS hashes,
-            greatest(i.verified, p.txns_start - 1) AS above,
-            greatest(p_now, p.last_created_at) - i.time_window * interval '1 microsecond' AS since
-        FROM unnest(p_partitions, p_counts, p_verified, p_windows) WITH ORDINALITY AS i (id, count, verified, time_window, ordinal)
-        JOIN queen.log_partitions p ON p.id = i.id
-        WHERE i.ordinal = ANY (p_ordinals)
-    ), offered AS MATERIALIZED (
-        SELECT s.ordinal, f.frame, substring(s.hashes FROM 16 * f.frame + 1 FOR 16) AS hash
-        FROM segment s CROSS JOIN generate_series(0, s.count - 1) AS f (frame)
-    )
-    SELECT DISTINCT ON (o.ordinal, o.frame) o.ordinal, o.frame, n.at_offset, n.created_at
-    FROM (
-        SELECT s.ordinal, r.base_offset + k.frame AS at_offset, r.created_at,
-            substring(r.hashes FROM 16 * k.frame + 1 FOR 16) AS hash
-        FROM segment s
-        CROSS JOIN LATERAL (
-            SELECT t.base_offset, t.end_offset, t.created_at,
-                t.hashes || ''::bytea AS hashes -- fetches a large value once, not once per slice
-            FROM queen.log_txns t
-            WHERE t.partition_id = s.id AND t.end_offset > s.above AND t.created_at >= s.since
-              -- From the row that covers the bound, else the first: ranges are disjoint and ascend.
-              AND t.base_offset >= coalesce((
-                  SELECT c.base_offset FROM queen.log_txns c
-                  WHERE c.partition_id = s.id AND c.base_offset <= s.above ORDER BY c.base_offset DESC LIMIT 1), 0)
-            OFFSET 0
-        ) r
-        CROSS JOIN LATERAL generate_series(0, (r.end_offset - r.base_offset)::integer) AS k (frame)
-        OFFSET 0
-    ) n
-    JOIN offered o ON o.ordinal = n.ordinal AND o.hash = n.hash
-    ORDER BY o.ordinal, o.frame, n.at_offset;
+    SELECT m.frame, m.at_offset, t.created_at
+    FROM queen.partition_row(p_partition) p
+    CROSS JOIN (
+        SELECT ('x' || encode(substring(p_hashes FROM i FOR 4), 'hex'))::bit(32)::integer AS frame,
+            ('x' || encode(substring(p_hashes FROM i + 4 FOR 8), 'hex'))::bit(64)::bigint AS at_offset
+        FROM generate_series(16 * p_count + 2, octet_length(p_hashes), 12) i OFFSET 0) m
+    CROSS JOIN LATERAL (
+        SELECT t.created_at, substring(t.hashes FROM 16 * (least(m.at_offset, t.end_offset + 1) - t.base_offset)::integer + 1 FOR 16) AS hash
+        FROM queen.log_txns t WHERE t.partition_id = p_partition AND t.base_offset <= m.at_offset ORDER BY t.base_offset DESC LIMIT 1) t
+    WHERE t.hash = substring(p_hashes FROM 16 * m.frame + 1 FOR 16) AND m.at_offset >= p.txns_start
+      AND t.created_at >= greatest(p_now, p.last_created_at) - p_window * interval '1 microsecond';
 END
 $$;
 
@@ -57,6 +101,7 @@ $$;
 --   status 2  busy: another session holds the partition row
 --   status 3  missing: the partition does not exist, is not the caller's, or a move has frozen its tenant
 --   status 4  plaintext: the partition's queue is encrypted and p_sealed does not say that every frame is
+--   status 6  unverified: the caller must search for duplicates; see p_hashes below
 -- last_offset is the partition's, as seen under its lock and after this push. Only status 0 wrote anything.
 --
 -- Locks: the partition rows. Busy ones are skipped unless p_wait asks to wait, bounded by lock_timeout and ascending
@@ -70,6 +115,11 @@ $$;
 --
 -- The probe covers what the caller's cache does not vouch for: sidecar rows above p_verified, inside the window.
 -- Windows are microseconds, 0 is no probe. A transaction id occurs once in a segment: the caller sees to that.
+--
+-- An element of p_hashes has 16 bytes per frame, and may continue with one of these. They are no parameters, so that they
+-- pass through every routine that calls this one.
+--   'r' and the row's id_ranges. Without p_wait, a probe beyond queen.shared_search_limit is then refused with status 6.
+--   'm' and matches, each a frame (4 bytes) and an offset (8), big-endian. Only those are probed, and the status is 1 or 6.
 --
 -- p_uids has the uid that each partition must have. Where it is NULL, the partition must be the tenant's, which costs a lookup.
 --
@@ -94,6 +144,8 @@ DECLARE
     v_locked integer[]; -- ordinals whose partition is locked
     v_rows   tid[];     -- and those rows
     v_probe  integer[]; -- ordinals with rows nobody vouches for
+    v_match  integer[]; -- those of them with matches
+    v_refuse integer[]; -- those that get no full probe, and so cannot be stored
     v_plain  integer[]; -- ordinals that would store plaintext where none may be
     v_dirty  integer[]; -- ordinals with a duplicate, once per duplicate; its frame, original offset and stamp follow
     v_frames integer[];
@@ -135,9 +187,19 @@ BEGIN
     END IF;
 
     IF v_probe IS NOT NULL THEN
+        SELECT array_agg(s.n) FILTER (WHERE NOT s.refuse), array_agg(s.n) FILTER (WHERE s.refuse), array_agg(s.n) FILTER (WHERE s.kind = 'm')
+        INTO v_probe, v_refuse, v_match
+        FROM (SELECT i.n, k.kind, k.kind = 'm' OR k.kind = 'r' AND NOT p_wait
+                     AND p.last_offset - greatest(p_verified[i.n], p.txns_start - 1) > queen.shared_search_limit(p_counts[i.n]) AS refuse
+              FROM unnest(v_probe) AS i (n) CROSS JOIN LATERAL queen.partition_row(p_partitions[i.n]) p
+              CROSS JOIN LATERAL (SELECT substring(p_hashes[i.n] FROM 16 * p_counts[i.n] + 1 FOR 1) AS kind) k) s;
+
         SELECT array_agg(d.ordinal), array_agg(d.frame), array_agg(d.at_offset), array_agg(d.created_at)
         INTO v_dirty, v_frames, v_firsts, v_stamps
-        FROM queen.push_probe(p_partitions, p_counts, p_verified, p_windows, p_hashes, v_probe, v_now) d;
+        FROM (SELECT * FROM queen.push_probe(p_partitions, p_counts, p_verified, p_windows, p_hashes, v_probe, v_now)
+              UNION ALL
+              SELECT i.n, m.* FROM unnest(v_match) AS i (n)
+              CROSS JOIN LATERAL queen.confirm_matches(p_partitions[i.n], p_counts[i.n], p_windows[i.n], p_hashes[i.n], v_now) m) d;
 
         IF v_dirty IS NOT NULL THEN
             RETURN QUERY
@@ -145,6 +207,14 @@ BEGIN
             FROM unnest(v_dirty, v_frames, v_firsts, v_stamps) AS d (ordinal, frame, at_offset, created_at)
             JOIN queen.log_partitions p ON p.id = p_partitions[d.ordinal]
             ORDER BY d.ordinal, d.frame;
+        END IF;
+
+        IF v_refuse IS NOT NULL THEN
+            RETURN QUERY
+            SELECT i.n, 6::smallint, NULL::integer, NULL::bigint, p.last_offset, NULL::timestamptz
+            FROM unnest(v_refuse) AS i (n) CROSS JOIN LATERAL queen.partition_row(p_partitions[i.n]) p
+            WHERE i.n <> ALL (coalesce(v_dirty, '{}'));
+            v_dirty := v_dirty || v_refuse;
         END IF;
     END IF;
 
@@ -181,7 +251,7 @@ BEGIN
               FROM (SELECT unnest(v_locked) AS ordinal, unnest(v_rows) AS version) l) i
         WHERE p.ctid = i.version AND (v_dirty IS NULL OR i.ordinal <> ALL (v_dirty))
         RETURNING i.ordinal, p.id, p.last_offset - i.count + 1 AS base_offset, p.last_offset, p.last_created_at,
-            p.last_write_at, i.raw_bytes
+            p.last_write_at, i.raw_bytes, 16 * i.count AS hash_bytes
     ), written AS (
         INSERT INTO queen.log_writes (written_at, partitions)
         SELECT v_now, array_agg(s.id) FROM stored s WHERE s.last_write_at = v_now HAVING count(*) > 0
@@ -189,8 +259,10 @@ BEGIN
         INSERT INTO queen.log_segments (partition_id, base_offset, end_offset, created_at, raw_bytes, blob)
         SELECT s.id, s.base_offset, s.last_offset, s.last_created_at, s.raw_bytes, p_blobs[s.ordinal] FROM stored s
     ), sidecar AS (
-        INSERT INTO queen.log_txns (partition_id, base_offset, end_offset, created_at, hashes)
-        SELECT s.id, s.base_offset, s.last_offset, s.last_created_at, p_hashes[s.ordinal] FROM stored s
+        INSERT INTO queen.log_txns (partition_id, base_offset, end_offset, created_at, hashes, id_ranges)
+        SELECT s.id, s.base_offset, s.last_offset, s.last_created_at, substring(p_hashes[s.ordinal] FOR s.hash_bytes),
+            CASE WHEN substring(p_hashes[s.ordinal] FROM s.hash_bytes + 1 FOR 1) = 'r' THEN substring(p_hashes[s.ordinal] FROM s.hash_bytes + 2) END
+        FROM stored s
     ), ledger AS (
         INSERT INTO queen.retained_ledger (tenant_id, bytes)
         SELECT p_tenants[s.ordinal], sum(s.raw_bytes) FROM stored s GROUP BY 1

@@ -1,0 +1,231 @@
+package fuse
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/internal/dedup"
+	"github.com/queengate/queengate/broker/store"
+)
+
+const (
+	// A search doubles its pages from firstPage to maxPage offsets, which is 1 MiB of hashes.
+	firstPage = 256
+	maxPage   = 1 << 16
+	// maxSearches is how often a batch is searched for before the database does the rest, in a blocking call.
+	maxSearches = 3
+	// The cache is too small after overflowSearches searches of evicted ids, until overflowQuiet passes without one.
+	overflowSearches = 10
+	overflowQuiet    = time.Minute
+	// idBytes is about how much of the cache an id takes.
+	idBytes = 11
+)
+
+// search looks for ids among a partition's stored hashes, a page at a time and without a lock. It reads only where the
+// cache cannot rule an id out, and only until it has found it.
+type search struct {
+	part     store.Partition
+	wanted   map[store.Hash]offsets // where the ids without a match may be
+	matches  map[store.Hash]int64
+	verified store.Watermark // once it is done, only the matches are stored up to this
+	after    int64           // it has read up to this offset
+	page     int64
+	toEnd    bool // it must read up to the partition's last offset, and has not yet
+	overflow bool // it reads ids for which the cache has no room
+	hashes   int  // how many it has read
+}
+
+type offsets struct{ from, to int64 }
+
+// newSearch plans a search for ids, none of which is stored up to verified. e may be nil.
+func (f *Fuser) newSearch(part store.Partition, e *entry, ids []dedup.ID, verified store.Watermark) *search {
+	s := &search{
+		part: part, wanted: map[store.Hash]offsets{}, matches: map[store.Hash]int64{}, verified: verified, after: verified.Offset,
+		page: firstPage, toEnd: true, overflow: f.cache.limit < 0 || e != nil && e.noRoom,
+	}
+	if e.covers(part.DedupWindow) && (verified.Offset < 0 || verified.Life == e.life) {
+		s.verified, s.toEnd = store.Watermark{Offset: max(e.verified, verified.Offset), Life: e.life}, e.stale
+		e.locate(ids, func(i int, from, to int64, evicted bool) bool {
+			s.want(&ids[i], from, to)
+			s.overflow = s.overflow || evicted
+			return true
+		})
+	}
+	for i := range ids {
+		if s.toEnd && !ids[i].New {
+			s.want(&ids[i], s.verified.Offset+1, math.MaxInt64)
+		}
+	}
+	return s
+}
+
+func (s *search) want(id *dedup.ID, from, to int64) {
+	if o, ok := s.wanted[id.Hash]; ok {
+		from, to = min(from, o.from), max(to, o.to)
+	}
+	s.wanted[id.Hash] = offsets{from, to}
+}
+
+// unread returns the offsets that remain to be read, and false if there are none.
+func (s *search) unread() (offsets, bool) {
+	rest := offsets{math.MaxInt64, -1}
+	for _, o := range s.wanted {
+		if o.to > s.after {
+			rest = offsets{min(rest.from, max(o.from, s.after+1)), max(rest.to, o.to)}
+		}
+	}
+	return rest, rest.to >= 0
+}
+
+// step reads one page, and reports whether the search is done.
+func (s *search) step(ctx context.Context, db Pusher) (done bool, err error) {
+	page := &dedup.Page{ExactWindow: true}
+	if rest, more := s.unread(); more {
+		s.after, page.Offsets = rest.from-1, min(s.page-1, rest.to-rest.from)+1
+	} else if !s.toEnd { // otherwise an empty page gives the last offset
+		return true, nil
+	}
+	upTo, err := readPage(ctx, db, s.part.ID, s.part.DedupWindow, s.after, page, s.match)
+	switch {
+	case err != nil:
+		return false, err
+	case upTo.Life != s.verified.Life && s.verified != noWatermark:
+		return false, errNewIncarnation
+	}
+	s.after, s.page, s.verified.Life = max(s.after, upTo.Offset), min(2*s.page, maxPage), upTo.Life
+	if _, more := s.unread(); more && page.Remaining > 0 {
+		return false, nil
+	}
+	if s.toEnd {
+		s.verified.Offset = upTo.Offset + page.Remaining
+	}
+	return true, nil
+}
+
+func (s *search) match(row store.SidecarRow) {
+	for i := range len(row.Hashes) / 16 {
+		hash := store.Hash(row.Hashes[16*i:])
+		if _, ok := s.wanted[hash]; ok {
+			s.matches[hash] = row.Base + int64(i)
+			delete(s.wanted, hash)
+		}
+	}
+	s.after, s.hashes = max(s.after, row.End), s.hashes+len(row.Hashes)/16
+}
+
+// readPage reads a page of hashes, and turns a panic into an error.
+func readPage(ctx context.Context, db Pusher, partition int64, window time.Duration, after int64, page *dedup.Page,
+	each func(store.SidecarRow),
+) (upTo store.Watermark, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("read sidecar of partition %d: panic: %v", partition, v)
+		}
+	}()
+	return db.Sidecar(dedup.WithPage(ctx, page), partition, window, after, each)
+}
+
+// advanceSearch is step with the statistics and the detection of a cache that is too small. The caller owns wq.
+func (f *Fuser) advanceSearch(s *search, wq *writeQueue) (done bool, err error) {
+	began, before := time.Now(), s.hashes
+	done, err = s.step(dbwork.ForTenant(context.WithoutCancel(f.loadCtx), s.part.Tenant), f.db)
+	now := time.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.stats.SearchedIDs += uint64(s.hashes - before)
+	f.stats.SearchTime += now.Sub(began)
+	if !s.overflow || s.hashes <= firstPage {
+		return done, err
+	}
+	wq.delayedAt = now
+	if done && len(s.wanted) > 0 { // a late retry finds all its ids
+		f.noteOverflowLocked(s, wq.entry, now)
+	}
+	return done, err
+}
+
+// noteOverflowLocked counts a search for new ids that a larger cache would have saved. If those keep coming, it warns, and
+// has the entry loaded again in case it fits by now.
+func (f *Fuser) noteOverflowLocked(s *search, e *entry, now time.Time) {
+	if now.Sub(f.overflowAt) >= overflowQuiet {
+		f.overflows = 0
+	}
+	f.overflows, f.overflowAt = f.overflows+1, now
+	if f.overflows < overflowSearches {
+		return
+	}
+	if now.Sub(f.warnedAt) >= overflowQuiet {
+		f.warnedAt = now
+		f.log.Warn("the dedup cache is too small, so pushes search the database; raise broker.dedup_cache_mb, "+
+			"shorten the queue's dedupWindowSeconds, or use generated or UUIDv7 transaction ids",
+			"tenant", s.part.Tenant, "queue", s.part.Queue, "window", s.part.DedupWindow, "ids_read", s.hashes, "cache_bytes", max(0, f.cache.limit))
+	}
+	if e != nil && e.complete && now.Sub(e.reloadedAt) >= noRoomPause && e.usage.tables+e.usage.evicted*idBytes < f.cache.limit/10*9 {
+		e.reset(e.window)
+		e.needsAll, e.reloadedAt = true, now
+	}
+}
+
+// searchPage continues the search for a batch that the database has refused as unverified. The caller owns its write queue.
+// If the search fails, the batch's blocking call searches instead, or reports the database's error.
+func (f *Fuser) searchPage(bt *batch) {
+	if bt.search == nil {
+		ids := make([]dedup.ID, len(bt.live))
+		for k, i := range bt.live {
+			ids[k] = *bt.items[i].id()
+		}
+		bt.search = f.newSearch(bt.part, bt.queue.entry, ids, bt.verified)
+	}
+	switch done, err := f.advanceSearch(bt.search, bt.queue); {
+	case err != nil:
+		bt.search, bt.unverified, bt.alone = nil, false, true
+	case done:
+		for _, i := range bt.live {
+			it := &bt.items[i]
+			if offset, ok := bt.search.matches[it.id().Hash]; ok {
+				it.match, it.matched = offset, true
+			}
+		}
+		bt.verified, bt.search, bt.unverified = bt.search.verified, nil, false
+	}
+}
+
+// matches returns store.Segment.Matches for a part.
+func (p *part) matches() (all []store.Dup) {
+	if p.batch.searches == 0 {
+		return nil
+	}
+	for k, i := range p.live {
+		if it := &p.batch.items[i]; it.matched {
+			all = append(all, store.Dup{Frame: k, Offset: it.match})
+		}
+	}
+	return all
+}
+
+// dropMatches forgets the matches that the database has not confirmed, and returns the watermark that holds without them.
+// Such a match has left the window, but a later copy of its id may not have.
+func (p *part) dropMatches() store.Watermark {
+	verified := p.batch.verified
+	for _, i := range p.live {
+		if it := &p.batch.items[i]; it.matched && !it.done {
+			verified, it.matched = verified.Below(it.match), false
+		}
+	}
+	return verified
+}
+
+// unverified schedules a search for a part that the database has refused to search in a shared commit.
+func (w *worker) unverified(p *part, v *store.PushVerdict) {
+	bt, verified := p.batch, p.dropMatches()
+	if verified.Life != v.Life {
+		verified = noWatermark
+	}
+	bt.keep(p.live, verified)
+	bt.searches++
+	bt.unverified, bt.alone = bt.searches <= maxSearches, bt.searches > maxSearches
+	w.compareWatermark(bt.queue.entry, v)
+}

@@ -1,0 +1,31 @@
+package dedup
+
+import (
+	"context"
+	"time"
+)
+
+// Page limits one call of Store.Sidecar. It is in the context so that it passes through wrapped stores. A store that
+// ignores it reads everything, which is slower but correct.
+type Page struct {
+	Offsets     int64         // read the rows that start within this many offsets
+	ExactWindow bool          // read nothing from before the window
+	SkipOrdered time.Duration // if positive, older rows without an Unordered key come without their hashes
+
+	Remaining int64 // set by the store: the partition's offsets after the returned watermark
+}
+
+type pageKey struct{}
+
+// WithPage returns a context for reading one page.
+func WithPage(ctx context.Context, p *Page) context.Context {
+	return context.WithValue(ctx, pageKey{}, p)
+}
+
+// PageOf returns the page that WithPage has set, or one without limits.
+func PageOf(ctx context.Context) *Page {
+	if p, ok := ctx.Value(pageKey{}).(*Page); ok {
+		return p
+	}
+	return &Page{Offsets: 1 << 60}
+}
