@@ -30,11 +30,11 @@ type group struct {
 }
 
 // groupNames are the names of groups, in order.
-var groupNames = []string{"apps", "peers", "jobs", "push", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral", "kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks", "control", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak"}
+var groupNames = []string{"apps", "peers", "jobs", "push", "dedup", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral", "kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks", "control", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak"}
 
 // groups lists the topics in the order in which they run. Those that fill the database come last.
 func (w *world) groups() []group {
-	return []group{w.apps(), w.peers(), w.jobs(), w.pushes(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(), w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.preview(), w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak()}
+	return []group{w.apps(), w.peers(), w.jobs(), w.pushes(), w.deduplication(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(), w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.preview(), w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak()}
 }
 
 // kase is one thing that is measured.
@@ -58,6 +58,7 @@ type sample struct {
 	loader         time.Duration // CPU of the bench itself per request
 	commits        float64       // of the database per message
 	requests       float64       // that the gateway charged, per message
+	searched       float64       // ids that deduplication searches read, per message
 	delivery50     time.Duration // median time from push to delivery
 	stolen         float64       // share of the machine's CPU time that its host gave to others
 	repeats        int           // earlier attempts that were discarded for their stolen time
