@@ -224,5 +224,6 @@ func (c *cellTotals) collect(s metric.Scrape) {
 	total("queen_cluster_transactions_total", "Transactions", t.Transactions)
 	total("queen_cluster_dlq_total", "Dead letters", t.DeadLetters)
 	total("queen_cluster_db_errors_total", "Requests that failed at the database", t.DBErrors)
+	s.Gauge("queengate_janitor_retention_behind_seconds", "Time that the cell's retention or purge of hashes has run without catching up; 0 while both keep up.", t.RetentionBehind.Seconds())
 	s.Gauge("queengate_janitor_retention_overdue_seconds", "Time since the cell's next retention run became due; 0 while it is on schedule.", t.RetentionOverdue.Seconds())
 }

@@ -58,6 +58,42 @@ func BenchmarkStep(b *testing.B) {
 	}
 }
 
+// BenchmarkOneMessagePerPartition is PostgreSQL's CPU time to remove a partition's only message and its hash. It needs Linux.
+func BenchmarkOneMessagePerPartition(b *testing.B) {
+	const queues, partitions = 10, 1000
+	const backendCPU = `SELECT sum(split_part(pg_read_file('/proc/' || pid || '/schedstat'), ' ', 1)::bigint)::bigint
+		FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend'`
+	for _, c := range []struct {
+		name, rule string
+		committed  int
+		apart      bool // the hash expires after the message
+	}{
+		{"unread", "retention_seconds = 60", -1, false},
+		{"read", "retention_seconds = 60", 0, false},
+		{"completed", "retention_seconds = 0, completed_retention_seconds = 60", 0, false},
+		{"completed-apart", "retention_seconds = 0, completed_retention_seconds = 60", 0, true},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			var nanoseconds int64
+			for b.Loop() {
+				b.StopTimer()
+				w := newBareWorld(b)
+				w.fillAged(queues, partitions, "true", 2*time.Hour)
+				w.exec("UPDATE queen.queues SET " + c.rule)
+				w.addGroup(c.committed)
+				before := w.number(backendCPU)
+				b.StartTimer()
+				for w.j.Stats().Rows < 2*queues*partitions {
+					w.exec("UPDATE queen.maintenance_leases SET enabled = $1 WHERE task = 'sidecar'", !c.apart || w.j.Stats().Segments == queues*partitions)
+					w.turn()
+				}
+				nanoseconds += w.number(backendCPU) - before
+			}
+			b.ReportMetric(float64(nanoseconds)/1000/float64(b.N*queues*partitions), "cpu-µs/message")
+		})
+	}
+}
+
 // BenchmarkRetentionUnderSnapshot is a turn that removes a minute's completed messages from 400 partitions, after ten
 // minutes at the soak test's rate per partition.
 func BenchmarkRetentionUnderSnapshot(b *testing.B) {
@@ -66,8 +102,7 @@ func BenchmarkRetentionUnderSnapshot(b *testing.B) {
 			w := newBareWorld(b)
 			w.fill(100, 4, "true")
 			w.exec("UPDATE queen.queues SET retention_seconds = 0, completed_retention_seconds = 1")
-			w.exec("INSERT INTO queen.group_registrations (tenant_id, queue, consumer_group, mode, seed_from) SELECT tenant_id, name, 'g', 'all', now() FROM queen.queues")
-			w.exec("INSERT INTO queen.log_consumers (partition_id, consumer_group) SELECT id, 'g' FROM queen.log_partitions")
+			w.addGroup(-1)
 			w.exec("UPDATE queen.log_segments SET created_at = now() - interval '1 hour'; UPDATE queen.log_partitions SET oldest_live_at = now() - interval '1 hour'")
 			backup, err := pgx.ConnectConfig(b.Context(), w.pool.Config().ConnConfig)
 			if err != nil {
@@ -111,12 +146,24 @@ func (w *world) consumeForAMinute() {
 // fill makes queues with a rule or without, and partitions that hold a young segment each.
 func (w *world) fill(queues, partitions int, rule string) {
 	w.t.Helper()
+	w.fillAged(queues, partitions, rule, 0)
+}
+
+func (w *world) fillAged(queues, partitions int, rule string, age time.Duration) {
+	w.t.Helper()
 	w.exec("INSERT INTO queen.tenants (tenant_id) VALUES ($1)", w.tenant)
 	w.exec(`INSERT INTO queen.queues (tenant_id, name, retention_enabled, retention_seconds)
 		SELECT $1, 'q' || n, `+rule+`, 3600 FROM generate_series(1, $2::integer) n`, w.tenant, queues)
 	w.exec(`INSERT INTO queen.log_partitions (queue_id, name, last_offset, oldest_live_at, oldest_txn_at, last_created_at, last_write_at, segments)
-		SELECT q.id, 'p' || n, 0, now(), now(), now(), now(), 1 FROM queen.queues q, generate_series(1, $1::integer) n`, partitions)
+		SELECT q.id, 'p' || n, 0, at, at, at, at, 1 FROM queen.queues q, generate_series(1, $1::integer) n, least(now() - $2::interval) at`, partitions, age)
 	w.exec(`INSERT INTO queen.log_segments SELECT id, 0, 0, last_created_at, 0, 'blob' FROM queen.log_partitions`)
 	w.exec(`INSERT INTO queen.log_txns SELECT id, 0, 0, last_created_at, '0123456789abcdef' FROM queen.log_partitions`)
 	w.exec("ANALYZE queen.log_partitions")
+}
+
+// addGroup registers a group on every queue, with a cursor at committed in every partition.
+func (w *world) addGroup(committed int) {
+	w.t.Helper()
+	w.exec("INSERT INTO queen.group_registrations (tenant_id, queue, consumer_group, mode, seed_from) SELECT tenant_id, name, 'g', 'all', now() FROM queen.queues")
+	w.exec("INSERT INTO queen.log_consumers (partition_id, consumer_group, committed) SELECT id, 'g', $1 FROM queen.log_partitions", committed)
 }

@@ -17,6 +17,10 @@ type Config struct {
 	CleanupDays    int           // 30 days until an empty, unused partition is deleted
 	KeepPartitions bool          // never delete partitions
 	HistoryKeep    time.Duration // 90 days for history
+
+	// CatchUpParallelism is the number of concurrent steps up to which retention raises Parallelism while it is behind. A broker
+	// derives it from its pool.
+	CatchUpParallelism int
 }
 
 // Bounds of Config's fields.

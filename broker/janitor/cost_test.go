@@ -2,6 +2,7 @@ package janitor
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -139,5 +140,58 @@ func TestRescheduleKeepsAnUncommittedChange(t *testing.T) {
 	w.turn()
 	if n := w.number("SELECT count(*) FROM queen.trim_schedule WHERE task = 'retention'"); n != 0 {
 		t.Errorf("the empty queue has %d rows in the schedule", n)
+	}
+}
+
+// One step has partitions of several queues in any order, with different rules, readers and cursors. One of them is locked.
+func TestAStepReadsEachQueueOnceAndKeepsItsPartitionsApart(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	const completed = `"retentionEnabled":true,"completedRetentionSeconds":60`
+	w.queue("age", `"retentionEnabled":true,"retentionSeconds":60`)
+	w.queue("done", completed)
+	w.queue("waits", completed)
+	w.register("late", "waits")
+	var ids []int64
+	for i := range 6 {
+		for _, queue := range []string{"waits", "age", "done"} {
+			p := w.partition(queue, fmt.Sprint(i))
+			w.push(p, time.Hour, 2, 2)
+			w.commit(p, "g", min(int64(i)-1, 3))
+			ids = slices.Insert(ids, 0, p.ID)
+		}
+	}
+	w.cost(w.begin(), "SELECT 0", "SELECT FROM queen.log_partitions WHERE id = $1 FOR NO KEY UPDATE", w.partition("age", "1").ID)
+	const lookups = "SELECT pg_stat_get_xact_numscans(indexrelid) FROM pg_index WHERE indrelid = 'queen.queues'::regclass AND indisprimary"
+	l, tx := w.lease(store.TaskRetention), w.begin()
+	if n := w.cost(tx, lookups, trimSQL, l.Task, l.Holder, l.Fence, ids, false); n > 9 {
+		t.Errorf("%d lookups of three queues, want at most three each", n)
+	}
+	var starts string
+	w.check(tx.QueryRow(t.Context(), "SELECT string_agg(log_start::text, '' ORDER BY queue_id, name) FROM queen.log_partitions WHERE id = ANY ($1)", ids).Scan(&starts))
+	w.check(tx.Commit(t.Context()))
+	if want := "404444" + "002244" + "000000"; starts != want {
+		t.Errorf("the logs start at %s, want %s", starts, want)
+	}
+	if n := w.number("SELECT sum(unfinished)::bigint FROM queen.retention_history"); n != 4+2+1 {
+		t.Errorf("%d unfinished messages were removed, want 7", n)
+	}
+}
+
+func TestAnEmptiedPartitionLosesOnlyExpiredHashesInTheSameStep(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.queue("q", `"retentionEnabled":true,"retentionSeconds":60,"dedupWindowSeconds":3600`)
+	for _, c := range []struct {
+		age     time.Duration
+		enabled bool
+		want    int64
+	}{{2 * time.Hour, true, 2}, {50 * time.Minute, true, 0}, {2 * time.Hour, false, 0}} {
+		p := w.partition("q", fmt.Sprint(c.age, c.enabled))
+		w.push(p, c.age, 1, 1)
+		w.exec("UPDATE queen.maintenance_leases SET lease_until = NULL, enabled = $1 OR task <> 'sidecar'", c.enabled)
+		if got, err := w.Trim(t.Context(), w.lease(store.TaskRetention), []int64{p.ID}, 1000, false); err != nil || got.Segments != 2 || got.Txns != c.want {
+			t.Errorf("%+v: %+v, %v", c, got, err)
+		}
 	}
 }

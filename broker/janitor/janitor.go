@@ -17,6 +17,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -57,9 +58,11 @@ const (
 	// budget limits one run, so that other tasks get their turn. Remaining work is due again at once. A paced run gets
 	// wait.MaxPaceDelay more.
 	budget = 10 * time.Second
-	// pacedCatchUp is how long a janitor that is behind still pauses between steps. After a backup or an outage, requests have
-	// a backlog too, and theirs is more urgent. A janitor that stays behind for longer needs its full speed.
+	// pacedCatchUp is how long a task that is behind still pauses between steps. After a backup or an outage, requests have
+	// a backlog too, and theirs is more urgent. A task that stays behind for longer needs its full speed.
 	pacedCatchUp = 5 * time.Minute
+	// widenAfter is how long retention must stay behind for each connection that it adds.
+	widenAfter = 30 * time.Second
 	// sessionWait bounds how long a step waits for a free session.
 	sessionWait = 5 * time.Second
 	// releaseTimeout bounds the release of a lease, which also happens during shutdown.
@@ -97,21 +100,19 @@ func New(log *slog.Logger, db Store, cfg Config, hooks Hooks) *Janitor {
 
 // Run takes a turn every interval until ctx ends. A running task then stops after its current step.
 func (j *Janitor) Run(ctx context.Context) error {
-	var resume, behindSince time.Time
+	var resume time.Time
 	for range wait.Every(ctx, j.cfg.Interval) {
 		began := time.Now()
 		if began.Before(resume) {
 			continue
 		}
-		behind, err := j.turn(ctx, behindSince.IsZero() || began.Sub(behindSince) < pacedCatchUp)
+		behind, err := j.turn(ctx, true)
 		switch {
 		case err != nil && ctx.Err() == nil:
 			j.count(func(s *Stats) { s.Errors++ })
 			j.log.Debug("the janitor cannot claim its tasks; will retry", "err", err)
 		case !behind:
-			resume, behindSince = began.Add(j.spacing(time.Since(began))), time.Time{}
-		case behindSince.IsZero():
-			behindSince = began
+			resume = began.Add(j.spacing(time.Since(began)))
 		}
 	}
 	return nil
@@ -131,7 +132,7 @@ func (j *Janitor) Turn(ctx context.Context) error {
 	return err
 }
 
-// turn also reports whether a task ran out of its budget with work left. A paced turn pauses after each step.
+// turn also reports whether a task ran out of its budget with work left. A paced turn pauses after each step; see pacedCatchUp.
 func (j *Janitor) turn(ctx context.Context, paced bool) (behind bool, err error) {
 	renewed := time.Now()
 	held, err := j.claim(ctx)
@@ -165,7 +166,7 @@ func (j *Janitor) claim(ctx context.Context) ([]store.TaskLease, error) {
 func (j *Janitor) run(ctx context.Context, l store.TaskLease, renewed time.Time, paced bool) (cutShort bool) {
 	begin := time.Now()
 	r := &run{Janitor: j, TaskLease: l, deadline: begin.Add(budget), renewed: renewed, counts: map[string]int64{}}
-	if paced {
+	if paced && l.Behind < pacedCatchUp {
 		r.pacer, r.deadline = wait.NewPacer(), r.deadline.Add(wait.MaxPaceDelay)
 	}
 	err := ctx.Err()
@@ -241,6 +242,7 @@ type run struct {
 	mu     sync.Mutex // guards counts, because steps run concurrently
 	counts map[string]int64
 
+	quiet     atomic.Bool    // the latest step found quiet partitions; see perQuietStep
 	untouched map[int64]bool // partitions of a full work list that have neither moved nor been busy
 	warn      sync.Once      // of invalid rows
 }

@@ -203,13 +203,19 @@ func TestTheLastTaskOfALongTurnKeepsItsClaim(t *testing.T) {
 // backlog is a store whose one task never ends. It records the time between its first two steps, for each turn.
 type backlog struct {
 	slowTurns
-	last time.Time
-	gaps []time.Duration
+	last   time.Time
+	behind time.Duration
+	gaps   []time.Duration
 }
 
 func (s *backlog) ClaimTasks(context.Context, string, time.Duration, []store.Task, time.Duration) ([]store.TaskLease, error) {
 	s.last, s.gaps = time.Time{}, append(s.gaps, 0)
-	return []store.TaskLease{{Task: store.TaskWrites}}, nil
+	return []store.TaskLease{{Task: store.TaskWrites, Behind: s.behind}}, nil
+}
+
+func (s *backlog) ReleaseTask(_ context.Context, _ store.TaskLease, took time.Duration, _ map[string]int64, _ error) error {
+	s.behind += took
+	return nil
 }
 
 func (s *backlog) PurgeWrites(context.Context, store.TaskLease, int) (int64, error) {
@@ -234,4 +240,18 @@ func TestStepsArePacedUnlessTheJanitorStaysBehind(t *testing.T) {
 			t.Errorf("steps of a second start %v apart, want 2s in the first turns and 1s in the last", db.gaps)
 		}
 	})
+}
+
+func TestOnlyQuietPartitionsShareLargeSteps(t *testing.T) {
+	t.Parallel()
+	for segments, maxStep := range map[int]int64{1: perQuietStep, quietRows + 1: perStep} {
+		w := newBareWorld(t)
+		w.fillAged(1, 2*perQuietStep, "true", 2*time.Hour)
+		w.exec("INSERT INTO queen.log_segments SELECT partition_id, n, n, created_at, 0, blob FROM queen.log_segments, generate_series(1, $1 - 1) n", segments)
+		w.exec("UPDATE queen.log_partitions SET segments = $1::bigint, last_offset = $1::bigint - 1", segments)
+		w.turn()
+		if n := w.number("SELECT max(events) FROM queen.retention_history"); n != maxStep {
+			t.Errorf("partitions with %d segments had a step of %d, want %d", segments, n, maxStep)
+		}
+	}
 }

@@ -189,6 +189,17 @@ func TestExpiryCountsUnfinishedMessages(t *testing.T) {
 		"all finished":   {byAge, at(map[string]int64{"a": 13}), 0},
 		"slowest reader": {byAge, at(map[string]int64{"a": 4, "b": 9}), 7},
 		"two age limits": {`"retentionEnabled":true,"retentionSeconds":5000,"maxWaitTimeSeconds":60`, at(map[string]int64{"a": 4}), 7},
+		"reader without a cursor": {byAge, func(w *world, p store.Partition) {
+			w.register("late", "q")
+			w.exec("DELETE FROM queen.log_consumers")
+			w.commit(p, "a", 13)
+		}, 12},
+		"job cancelled ahead": {byAge + `,"unordered":true`, func(w *world, p store.Partition) {
+			w.exec(`INSERT INTO queen.log_consumers (partition_id, consumer_group, committed, handed_to, unfinished, leases, cancels, next_cancelled)
+				VALUES ($1, 'a', 1, 1, 0, 0, 1, 5)`, p.ID)
+			w.exec("INSERT INTO queen.cancelled_jobs VALUES ($1, 5, 'a')", p.ID)
+			w.commit(p, "b", 9)
+		}, 9},
 		"jobs finished ahead": {byAge + `,"unordered":true`, func(w *world, p store.Partition) {
 			w.exec(`INSERT INTO queen.log_consumers (partition_id, consumer_group, committed, handed_to, unfinished, leases)
 				VALUES ($1, 'a', 0, 10, 2, 0), ($1, 'b', 1, 14, 6, 0)`, p.ID)

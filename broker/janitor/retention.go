@@ -16,6 +16,9 @@ const (
 	// perStep is the number of partitions in one step. Their rows stay locked until it commits, well under a millisecond
 	// each.
 	perStep = 16
+	// perQuietStep applies while partitions lose at most quietRows each. Few pushes meet their locks, and a small step would cost
+	// more than its work.
+	perQuietStep, quietRows = 128, 2
 	// maxPage bounds a work list.
 	maxPage = 5000
 	// maxSkips is how often a locked partition is skipped before a step waits for its lock. Pushes use the same rule.
@@ -29,6 +32,18 @@ const (
 )
 
 func (c Config) page() int { return min(maxPage, 5*c.BatchSize*c.Parallelism) }
+
+// parallelism returns the number of concurrent steps.
+func (r *run) parallelism() int {
+	return max(r.cfg.Parallelism, min(r.cfg.Parallelism+int(r.Behind/widenAfter), r.cfg.CatchUpParallelism, MaxParallelism))
+}
+
+func (r *run) stepSize() int {
+	if r.quiet.Load() {
+		return perQuietStep
+	}
+	return perStep
+}
 
 // retention removes expired segments: first those that expire unconditionally (firm), then those that every group has
 // completed (soft). A run makes at most one pass over the latter.
@@ -154,7 +169,7 @@ func (r *run) trimFully(ctx context.Context, ids []int64) (moved bool, err error
 func (r *run) trim(ctx context.Context, ids []int64) (all store.Trimmed, err error) {
 	var mu sync.Mutex // guards all
 	steps, ctx := errgroup.WithContext(ctx)
-	steps.SetLimit(r.cfg.Parallelism)
+	steps.SetLimit(r.parallelism())
 	take := func(ids []int64, wait bool) {
 		try := func(ids []int64) error {
 			if err := ctx.Err(); err != nil {
@@ -180,10 +195,12 @@ func (r *run) trim(ctx context.Context, ids []int64) (all store.Trimmed, err err
 	}
 	starved := r.busy.starved(ids)
 	ids = slices.DeleteFunc(ids, func(id int64) bool { return slices.Contains(starved, id) })
-	for chunk := range slices.Chunk(ids, perStep) {
+	for share := 1 + (len(ids)-1)/r.parallelism(); len(ids) > 0; {
+		n := min(r.stepSize(), share, len(ids))
 		// Under a long snapshot, one work list can outlast the lease. The step reports a lease that is already lost.
 		_ = r.renew(ctx)
-		take(chunk, false)
+		take(ids[:n:n], false)
+		ids = ids[n:]
 	}
 	for _, id := range starved {
 		take([]int64{id}, true)
@@ -198,6 +215,7 @@ func (r *run) trim(ctx context.Context, ids []int64) (all store.Trimmed, err err
 
 // trimmed counts a step.
 func (r *run) trimmed(t *store.Trimmed) {
+	r.quiet.Store(len(t.Busy) == 0 && max(t.Segments, t.Txns) <= quietRows*int64(len(t.Moved)))
 	r.count(func(s *Stats) {
 		s.ByAge += uint64(t.ByAge)
 		s.ByCompletion += uint64(t.ByCompletion)
@@ -220,7 +238,7 @@ func (r *run) trimmed(t *store.Trimmed) {
 // sweep deletes the rows below the watermarks that trim has moved.
 func (r *run) sweep(ctx context.Context) error {
 	sweeps, ctx := errgroup.WithContext(ctx)
-	for range r.cfg.Parallelism {
+	for range r.parallelism() {
 		sweeps.Go(func() error {
 			for {
 				if err := ctx.Err(); err != nil {

@@ -300,10 +300,13 @@ type Totals struct {
 	DBErrors int64
 	// RetentionOverdue is how long ago a broker should have checked for expired messages; 0 while retention is on schedule.
 	RetentionOverdue time.Duration
+	// RetentionBehind is how long retention or the purge of hashes has run without catching up.
+	RetentionBehind time.Duration
 }
 
-var retentionOverdue = statement(`SELECT greatest(clock_timestamp() - min(l.next_due_at), interval '0')
-FROM queen.maintenance_leases l WHERE l.task = 'retention'`)
+var retentionOverdue = statement(`SELECT greatest(clock_timestamp() - min(l.next_due_at) FILTER (WHERE l.task = 'retention'), interval '0'),
+    coalesce(max(queen.behind_ms(l)) FILTER (WHERE l.enabled), 0) * interval '1 ms'
+FROM queen.maintenance_leases l WHERE l.task IN ('retention', 'sidecar')`)
 
 var cellTotals = statement(`SELECT t.push_requests, t.push_messages, t.pop_requests, t.pop_messages, t.pop_empty, t.ack_requests,
     t.ack_success, t.ack_failed, t.dead_letters, t.transactions, 0::bigint, 0::bigint, t.db_errors
@@ -313,7 +316,7 @@ FROM queen.cell_totals t`)
 func (s *Store) CellTotals(ctx context.Context) (t Totals, err error) {
 	err = s.queryRow(ctx, "read cell totals", cellTotals).Scan(append(t.fields(), &t.DBErrors)...)
 	if err == nil || errors.Is(err, pgx.ErrNoRows) {
-		err = s.queryRow(ctx, "read retention schedule", retentionOverdue).Scan(&t.RetentionOverdue)
+		err = s.queryRow(ctx, "read retention schedule", retentionOverdue).Scan(&t.RetentionOverdue, &t.RetentionBehind)
 	}
 	return t, pg.Error("cell totals", err)
 }

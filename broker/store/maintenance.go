@@ -34,13 +34,15 @@ type TaskLease struct {
 	Holder string
 	Fence  int64
 	Until  time.Time
+	Behind time.Duration // how long the task has run, on any broker, since it last finished its work
 }
 
 // ErrFenced says that a claim on a task is not in force any more. Nothing was written.
 var ErrFenced = errors.New("the claim on the task is lost")
 
 var (
-	claimTasks  = statement(`SELECT task, fence, until FROM queen.claim_tasks($1, $2, $3, $4, $5)`)
+	claimTasks = statement(`SELECT c.task, c.fence, c.until, (SELECT queen.behind_ms(l) * interval '1 ms' FROM queen.maintenance_leases l WHERE l.task = c.task)
+FROM queen.claim_tasks($1, $2, $3, $4, $5) c`)
 	renewTask   = statement(`SELECT queen.renew_task($1, $2, $3, $4)`)
 	releaseTask = statement(`SELECT queen.release_task($1, $2, $3, $4, $5, $6)`)
 )
@@ -65,7 +67,7 @@ func (s *Store) ClaimTasks(ctx context.Context, holder string, lease time.Durati
 	}
 	held, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (TaskLease, error) {
 		l := TaskLease{Holder: holder}
-		return l, row.Scan(&l.Task, &l.Fence, &l.Until)
+		return l, row.Scan(&l.Task, &l.Fence, &l.Until, &l.Behind)
 	})
 	if err = pg.Confirmed(conn.Conn(), err); err != nil {
 		return nil, pg.Error(op, err)

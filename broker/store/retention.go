@@ -88,7 +88,8 @@ func (s *Store) partitions(ctx context.Context, op, sql string, limit int) (ids 
 
 // Trim is one step of retention on some partitions: under TaskRetention it removes at most batch whole segments of each
 // from the front, under TaskSidecar at most batch hash rows, by the rules of their queues, in one commit with the counters, the tenants' retained bytes and the
-// history. The rows themselves stay until SweepTrimmed; no reader looks at them any more.
+// history. The rows themselves stay until SweepTrimmed; no reader looks at them any more. TaskRetention also removes the
+// hash rows of a partition that it empties, if all have expired.
 //
 // It skips partitions that a push holds, and holds none for longer than an update by key. With wait it waits up to 250 ms
 // for one that was busy too often. Errors: ErrFenced, then nothing was written.

@@ -370,6 +370,14 @@ groups:
           summary: 'No broker of cell {{ $labels.cell }} runs retention.'
           description: 'queen.maintenance_leases shows who holds the task and whether somebody has switched it off.'
           runbook: docs/operations/runbook.md#queengatejanitoridle
+      - alert: QueengateRetentionBehind
+        expr: 'max by (cell) (queengate_janitor_retention_behind_seconds * on (instance) group_left (cell) queengate_broker_info) > 1500'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Retention in cell {{ $labels.cell }} has run for {{ $value | humanizeDuration }} without catching up.'
+          description: 'It already uses all the connections that it may. Raise broker.retention_parallelism if PostgreSQL has idle cores.'
+          runbook: docs/operations/runbook.md#queengateretentionbehind
       - alert: QueengateDecryptionFails
         expr: 'increase(queengate_broker_unopened_total[15m]) > 0'
         labels: {severity: critical}

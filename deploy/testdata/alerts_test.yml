@@ -13,6 +13,9 @@ tests:
       - {series: 'queengate_mesh_peers{instance="b1"}', values: 0x30}
       - {series: 'queengate_janitor_retention_overdue_seconds{instance="a1"}', values: 1200+60x30}
       - {series: 'queengate_janitor_retention_overdue_seconds{instance="b1"}', values: 4x30}
+      - {series: 'queengate_janitor_retention_behind_seconds{instance="a1"}', values: 120+60x30}
+      # A single large backlog has taken 20 minutes so far, and the broker has restarted during it.
+      - {series: 'queengate_janitor_retention_behind_seconds{instance="b1"}', values: 0x6 0+60x10 stale _ 600+60x10}
       - {series: 'queen_cluster_dlq_total{instance="a1"}', values: 0+10x30}
       - {series: 'queen_cluster_dlq_total{instance="b1"}', values: 0+1x30}
       - {series: 'queengate_broker_control_conflicts_total{instance="a1"}', values: 0+60x30}
@@ -29,6 +32,7 @@ tests:
           - {labels: '{alertname="QueengateMeshIncomplete", cell="a", instance="a1"}', value: 1}
           - {labels: '{alertname="QueengateControlDatabaseConflict", instance="a1"}', value: 1}
           - {labels: '{alertname="QueengateJanitorIdle", cell="a"}', value: 1}
+          - {labels: '{alertname="QueengateRetentionBehind", cell="a"}', value: 1}
           - {labels: '{alertname="QueengateDeadLetters", cell="a"}', value: 1}
           - {labels: '{alertname="QueengateAcksFail", cell="a"}', value: 1}
 

@@ -117,8 +117,14 @@ BEGIN
     RETURN FOUND;
 END $$;
 
+-- behind_ms is how long a task has run without catching up; see release_task.
+CREATE OR REPLACE FUNCTION queen.behind_ms(l queen.maintenance_leases) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$ SELECT coalesce((l.last_run_stats->>'behindMs')::bigint, 0) $$;
+
 -- release_task ends a claim: the task is due again one period later, or at once after an error or a run that was cut short.
 -- After a slow run it waits as Janitor.spacing does, less one period. Other brokers would otherwise take the turns that this one skips.
+--
+-- It adds behindMs to the statistics: the duration of the runs that were cut short since the last complete one.
 CREATE OR REPLACE FUNCTION queen.release_task(
     p_task text, p_holder text, p_fence bigint, p_took_ms bigint, p_stats jsonb, p_error text) RETURNS boolean
 LANGUAGE plpgsql AS $$
@@ -131,8 +137,11 @@ BEGIN
                               WHEN p_stats ? 'cutShort' THEN clock_timestamp()
                               ELSE greatest(queen.next_turn(l.next_due_at, l.period, clock_timestamp()),
                                             clock_timestamp() - v_took + least(25 * v_took, queen.longest_pause(l.period)) - l.period) END,
-           lease_until = NULL, last_run_at = clock_timestamp(), last_run_ms = p_took_ms, last_run_stats = p_stats, last_error = p_error,
-           updated_at = clock_timestamp()
+           lease_until = NULL, last_run_at = clock_timestamp(), last_run_ms = p_took_ms, last_error = p_error, updated_at = clock_timestamp(),
+           last_run_stats = CASE WHEN p_stats ? 'cutShort' THEN p_stats || jsonb_build_object('behindMs', queen.behind_ms(l) + p_took_ms)
+                                 WHEN p_error IS NOT NULL AND queen.behind_ms(l) > 0
+                                     THEN nullif(p_stats, 'null') || jsonb_build_object('behindMs', queen.behind_ms(l))
+                                 ELSE p_stats END
      WHERE l.task = p_task AND l.holder = p_holder AND l.fence = p_fence;
     RETURN FOUND;
 END $$;
@@ -158,18 +167,23 @@ BEGIN
      LIMIT p_limit;
 END $$;
 
--- partition_cursors reads a partition's cursors one after the other, each without its old versions, as ready.sql explains.
--- The planner inlines it.
-CREATE OR REPLACE FUNCTION queen.partition_cursors(p_id bigint) RETURNS TABLE (consumer_group text, committed bigint)
+-- cursor_positions reads a partition's cursors one after the other, each without its old versions, as ready.sql explains.
+-- in_order says that the group has finished or cancelled nothing after committed. The planner inlines it.
+CREATE OR REPLACE FUNCTION queen.cursor_positions(p_id bigint) RETURNS TABLE (consumer_group text, committed bigint, in_order boolean)
 LANGUAGE sql STABLE AS $$
     WITH RECURSIVE found AS (
-        (SELECT k.consumer_group, k.committed FROM queen.log_consumers k
+        (SELECT k.consumer_group, k.committed, k.handed_to, k.cancels FROM queen.log_consumers k
           WHERE k.partition_id = p_id ORDER BY k.consumer_group DESC LIMIT 1)
         UNION ALL
         SELECT k.* FROM found f CROSS JOIN LATERAL (
-            SELECT k.consumer_group, k.committed FROM queen.log_consumers k
+            SELECT k.consumer_group, k.committed, k.handed_to, k.cancels FROM queen.log_consumers k
              WHERE k.partition_id = p_id AND k.consumer_group < f.consumer_group ORDER BY k.consumer_group DESC LIMIT 1) k)
-    SELECT f.consumer_group, f.committed FROM found f
+    SELECT f.consumer_group, f.committed, (f.handed_to > f.committed OR f.cancels > 0) IS NOT TRUE FROM found f
+$$;
+
+CREATE OR REPLACE FUNCTION queen.partition_cursors(p_id bigint) RETURNS TABLE (consumer_group text, committed bigint)
+LANGUAGE sql STABLE AS $$
+    SELECT k.consumer_group, k.committed FROM queen.cursor_positions(p_id) k
 $$;
 
 -- retention_soft looks at p_limit partitions whose oldest segment goes if the groups let it, in key order after the given
@@ -250,6 +264,23 @@ LANGUAGE sql STABLE AS $$
      WHERE s.consumer_group NOT IN (SELECT k.consumer_group FROM cursors k)
 $$;
 
+-- partitions_by_queue groups partitions, so that a step reads each queue's rules and readers once. The planner inlines it.
+CREATE OR REPLACE FUNCTION queen.partitions_by_queue(p_ids bigint[]) RETURNS TABLE (queue_id bigint, partitions queen.log_partitions[])
+LANGUAGE sql STABLE AS $$
+    SELECT p.queue_id, array_agg(p) FROM unnest(p_ids) AS w (id) CROSS JOIN LATERAL queen.partition_row(w.id) p GROUP BY 1
+$$;
+
+-- slowest_reader returns the lowest position of partition_readers, given the queue_readers of the partition's queue, or NULL if it has
+-- no reader. in_order says that every later message is unfinished. The planner inlines it.
+CREATE OR REPLACE FUNCTION queen.slowest_reader(p_readers queen.reader[], p queen.log_partitions) RETURNS TABLE (committed bigint, in_order boolean)
+LANGUAGE sql STABLE AS $$
+    SELECT least(k.committed, s.committed), least(k.committed, s.committed) IS NOT DISTINCT FROM least(k.in_order, s.committed)
+      FROM (SELECT min(r.committed) AS committed, min(r.committed) FILTER (WHERE r.in_order) AS in_order, array_agg(r.consumer_group) AS groups
+              FROM queen.cursor_positions(p.id) r) k
+     CROSS JOIN LATERAL (
+            SELECT min(s.committed) AS committed FROM queen.reader_starts(p_readers, p) s WHERE (s.consumer_group = ANY (k.groups)) IS NOT TRUE) s
+$$;
+
 -- completed_upto is the last offset up to which every reader has finished a partition. NULL: it has no reader.
 CREATE OR REPLACE FUNCTION queen.completed_upto(p_partition bigint) RETURNS bigint
 LANGUAGE plpgsql STABLE -- which, unlike sql, keeps the plan between statements
@@ -257,12 +288,26 @@ SET plan_cache_mode = force_generic_plan
 SET enable_seqscan = off
 AS $$
 BEGIN
-    RETURN (SELECT min(r.committed) FROM queen.partition_readers(p_partition) r);
+    RETURN (SELECT r.committed FROM queen.partition_row(p_partition) p, queen.slowest_reader(queen.queue_readers(p.queue_id), p) r);
 END $$;
+
+-- expired_hashes counts a partition's sidecar rows from the offset p_from up to the first that is not older than p_keep_from, at most
+-- p_limit. below is the offset after them. The planner inlines it.
+CREATE OR REPLACE FUNCTION queen.expired_hashes(p_id bigint, p_from bigint, p_keep_from timestamptz, p_limit integer)
+RETURNS TABLE (below bigint, n bigint)
+LANGUAGE sql STABLE AS $$
+    SELECT coalesce(max(t.end_offset) + 1, p_from), count(*)
+      FROM (SELECT t.end_offset, count(*) FILTER (WHERE t.young) OVER (ORDER BY t.base_offset ROWS UNBOUNDED PRECEDING) AS kept
+              FROM (SELECT t.base_offset, t.end_offset, t.created_at >= p_keep_from AS young FROM queen.log_txns t
+                     WHERE t.partition_id = p_id AND t.base_offset >= p_from ORDER BY t.base_offset LIMIT p_limit) t) t
+     WHERE t.kept < 1
+$$;
 
 -- trim_plan says how far the watermarks of the partitions may move: by the task that asks those of the segments or those
 -- of the sidecar, by at most p_batch rows each: whole segments from the first live one on. Ages are those of the database's clock, and stamps rise with
 -- offsets, so each rule covers a prefix and the longest counts. Rows appear only for what can move. No lock.
+--
+-- If retention empties a partition whose hashes have all expired, they go in the same step. That saves a second update of its row.
 --
 -- Each scan ends at the first row that stays: PostgreSQL stops a window once a running count has passed its upper bound.
 CREATE OR REPLACE FUNCTION queen.trim_plan(p_task text, p_partitions bigint[], p_batch integer)
@@ -276,21 +321,44 @@ SET enable_mergejoin = off
 SET jit = off
 AS $$
 DECLARE
-    v_now timestamptz := clock_timestamp();
+    v_now  timestamptz := clock_timestamp();
+    v_none CONSTANT bigint := 0;
 BEGIN
+    IF p_task = 'sidecar' THEN
+        RETURN QUERY
+        SELECT p.id, p.log_start, p.log_start, p.txns_start, t.below, v_none, t.n, v_none, v_none, v_none, v_none, v_none, v_none, v_none
+          FROM (SELECT q.partitions, v_now - r.keep_txn AS keep_from
+                  FROM queen.partitions_by_queue(p_partitions) q CROSS JOIN LATERAL queen.queue_rules(q.queue_id) r OFFSET 0) q
+         CROSS JOIN LATERAL unnest(q.partitions) p
+         CROSS JOIN LATERAL queen.expired_hashes(p.id, p.txns_start, q.keep_from, p_batch) t
+         WHERE t.n > 0;
+        RETURN;
+    END IF;
     RETURN QUERY
-    WITH wanted AS (
-        SELECT p.id, p.log_start, p.txns_start, r.keep_all, r.keep_done, r.keep_wait, r.keep_txn,
-               CASE WHEN r.keep_done IS NOT NULL AND p_task = 'retention' THEN queen.completed_upto(p.id) END AS done,
+    WITH queues AS MATERIALIZED (
+        SELECT q.partitions, r.*, CASE WHEN r.keep_done IS NOT NULL THEN queen.queue_readers(q.queue_id) END AS readers,
+               CASE WHEN (SELECT l.enabled FROM queen.maintenance_leases l WHERE l.task = 'sidecar') THEN v_now - r.keep_txn END AS keep_hashes_from
+          FROM queen.partitions_by_queue(p_partitions) q CROSS JOIN LATERAL queen.queue_rules(q.queue_id) r
+         WHERE p_task = 'retention'
+    ), wanted AS MATERIALIZED (
+        SELECT p.id, p.log_start, p.txns_start, p.last_offset, p.last_created_at, r.keep_all, r.keep_done, r.keep_wait, r.keep_hashes_from,
+               CASE WHEN r.keep_done IS NOT NULL THEN (SELECT k.committed FROM queen.slowest_reader(r.readers, p) k) END AS done,
                CASE WHEN r.sink <> '' THEN coalesce((SELECT k.committed FROM queen.log_consumers k
                     WHERE k.partition_id = p.id AND k.consumer_group = r.sink), -1) END AS sunk, r.sink_max
-          FROM unnest(p_partitions) AS w (id)
-         CROSS JOIN LATERAL queen.partition_row(w.id) p
-         CROSS JOIN LATERAL queen.queue_rules(p.queue_id) r
-    ), judged AS (
-        SELECT w.id, s.*
-          FROM wanted w
-         CROSS JOIN LATERAL (
+          FROM queues r CROSS JOIN LATERAL unnest(r.partitions) p
+    )
+    SELECT w.id, w.log_start, l.below, w.txns_start, t.below, l.segments, t.n, l.raw_bytes,
+           l.by_age, l.by_completion, l.by_wait, l.bytes_by_age, l.bytes_by_completion, l.bytes_by_wait
+      FROM wanted w
+     CROSS JOIN LATERAL (
+            SELECT max(j.end_offset) + 1 AS below, count(*) AS segments, sum(j.raw_bytes)::bigint AS raw_bytes,
+                   coalesce(sum(j.messages) FILTER (WHERE j.kind = 1), 0)::bigint AS by_age,
+                   coalesce(sum(j.messages) FILTER (WHERE j.kind = 2), 0)::bigint AS by_completion,
+                   coalesce(sum(j.messages) FILTER (WHERE j.kind = 3), 0)::bigint AS by_wait,
+                   coalesce(sum(j.raw_bytes) FILTER (WHERE j.kind = 1), 0)::bigint AS bytes_by_age,
+                   coalesce(sum(j.raw_bytes) FILTER (WHERE j.kind = 2), 0)::bigint AS bytes_by_completion,
+                   coalesce(sum(j.raw_bytes) FILTER (WHERE j.kind = 3), 0)::bigint AS bytes_by_wait
+              FROM (
                 SELECT s.*, count(*) FILTER (WHERE s.kind IS NULL) OVER (ORDER BY s.base_offset ROWS UNBOUNDED PRECEDING) AS kept
                   FROM (SELECT s.base_offset, s.end_offset, s.end_offset - s.base_offset + 1 AS messages, s.raw_bytes,
                                CASE WHEN (s.created_at < v_now - w.keep_all AND h.held IS NOT TRUE) THEN 1
@@ -298,33 +366,12 @@ BEGIN
                                     WHEN s.created_at < v_now - w.keep_wait THEN 3 END AS kind
                           FROM queen.log_segments s
                          CROSS JOIN LATERAL (SELECT s.end_offset > w.sunk AND s.created_at >= v_now - w.sink_max AS held) h
-                         WHERE p_task = 'retention' AND s.partition_id = w.id AND s.base_offset >= w.log_start
-                         ORDER BY s.base_offset LIMIT p_batch) s) s
-         WHERE s.kept < 1
-    ), log AS (
-        SELECT j.id, max(j.end_offset) + 1 AS below, count(*) AS segments, sum(j.raw_bytes)::bigint AS raw_bytes,
-               coalesce(sum(j.messages) FILTER (WHERE j.kind = 1), 0)::bigint AS by_age,
-               coalesce(sum(j.messages) FILTER (WHERE j.kind = 2), 0)::bigint AS by_completion,
-               coalesce(sum(j.messages) FILTER (WHERE j.kind = 3), 0)::bigint AS by_wait,
-               coalesce(sum(j.raw_bytes) FILTER (WHERE j.kind = 1), 0)::bigint AS bytes_by_age,
-               coalesce(sum(j.raw_bytes) FILTER (WHERE j.kind = 2), 0)::bigint AS bytes_by_completion,
-               coalesce(sum(j.raw_bytes) FILTER (WHERE j.kind = 3), 0)::bigint AS bytes_by_wait
-          FROM judged j GROUP BY j.id
-    )
-    SELECT w.id, w.log_start, coalesce(l.below, w.log_start), w.txns_start, coalesce(t.below, w.txns_start),
-           coalesce(l.segments, 0), coalesce(t.n, 0), coalesce(l.raw_bytes, 0),
-           coalesce(l.by_age, 0), coalesce(l.by_completion, 0), coalesce(l.by_wait, 0),
-           coalesce(l.bytes_by_age, 0), coalesce(l.bytes_by_completion, 0), coalesce(l.bytes_by_wait, 0)
-      FROM wanted w
-      LEFT JOIN log l ON l.id = w.id
-     CROSS JOIN LATERAL (
-            SELECT max(t.end_offset) + 1 AS below, count(*) AS n
-              FROM (SELECT t.end_offset, count(*) FILTER (WHERE t.young) OVER (ORDER BY t.base_offset ROWS UNBOUNDED PRECEDING) AS kept
-                      FROM (SELECT t.base_offset, t.end_offset, t.created_at >= v_now - w.keep_txn AS young FROM queen.log_txns t
-                             WHERE p_task = 'sidecar' AND t.partition_id = w.id AND t.base_offset >= w.txns_start
-                             ORDER BY t.base_offset LIMIT p_batch) t) t
-             WHERE t.kept < 1) t
-     WHERE l.id IS NOT NULL OR t.n > 0;
+                         WHERE s.partition_id = w.id AND s.base_offset >= w.log_start
+                         ORDER BY s.base_offset LIMIT p_batch) s) j
+             WHERE j.kept < 1) l
+     CROSS JOIN LATERAL queen.expired_hashes(w.id, w.txns_start, w.keep_hashes_from,
+                CASE WHEN l.below > w.last_offset AND w.last_created_at < w.keep_hashes_from THEN p_batch ELSE 0 END) t
+     WHERE l.segments > 0;
 END $$;
 
 -- trim_batch is one step of retention: it moves the watermarks of the partitions, and with them their counters, the tenants'
@@ -353,19 +400,37 @@ AS $$
 #variable_conflict use_variable
 DECLARE
     v_plan queen.trim_step[];
-    v_rows tid[]; -- of moved
-    v_unfinished bigint[]; -- of v_plan
+    v_ids bigint[]; -- of v_plan, like the next four
+    v_from bigint[];
+    v_below bigint[];
+    v_unfinished bigint[];
+    v_rows tid[]; -- NULL where the partition is busy
+    v_expired bigint[]; -- the partitions that lose messages whatever their readers have done
+    v_waiting bigint[];
+    v_cancelled bigint[];
+    v_behind record;
 BEGIN
     IF NOT queen.holds_task(p_task, p_holder, p_fence) THEN
         RETURN;
     END IF;
     PERFORM set_config('synchronous_commit', 'off', true);
-    SELECT coalesce(array_agg(t ORDER BY t.partition_id), '{}') INTO v_plan
-      FROM queen.trim_plan(p_task, p_partitions, p_batch) t;
-    v_unfinished := ARRAY(
-        SELECT CASE WHEN t.by_age + t.by_wait = 0 THEN 0
-                    ELSE least(queen.count_unfinished(t.partition_id, t.log_from, t.log_below), t.by_age + t.by_wait) END
-          FROM unnest(v_plan) AS t);
+    SELECT coalesce(array_agg(t), '{}'), array_agg(t.partition_id), array_agg(t.log_from), array_agg(t.log_below),
+           array_agg(t.partition_id) FILTER (WHERE t.by_age + t.by_wait > 0)
+      INTO v_plan, v_ids, v_from, v_below, v_expired
+      FROM (SELECT * FROM queen.trim_plan(p_task, p_partitions, p_batch) t ORDER BY t.partition_id) t;
+    IF v_expired IS NOT NULL THEN
+        FOR v_behind IN
+            SELECT i, CASE WHEN r.in_order THEN v_below[i] - greatest(v_from[i], r.committed + 1)
+                           ELSE queen.count_unfinished(p.id, v_from[i], v_below[i]) END AS unfinished
+              FROM (SELECT q.partitions, queen.queue_readers(q.queue_id) AS readers FROM queen.partitions_by_queue(v_expired) q OFFSET 0) q
+             CROSS JOIN LATERAL unnest(q.partitions) p
+             CROSS JOIN LATERAL (SELECT width_bucket(p.id, v_ids)) AS place (i) -- a binary search
+             CROSS JOIN LATERAL queen.slowest_reader(q.readers, p) r
+             WHERE coalesce(r.committed, -1) < v_below[i] - 1
+        LOOP
+            v_unfinished[v_behind.i] := v_behind.unfinished;
+        END LOOP;
+    END IF;
 
     IF p_wait THEN
         PERFORM set_config('lock_timeout', '250ms', true);
@@ -375,65 +440,69 @@ BEGIN
             NULL; -- busy again
         END;
     END IF;
-    SELECT coalesce(array_agg(l.id), '{}'), array_agg(l.ctid) INTO moved, v_rows
+    SELECT coalesce(array_agg(l.id) FILTER (WHERE l.id IS NOT NULL), '{}'), coalesce(array_agg(t.partition_id) FILTER (WHERE l.id IS NULL), '{}'),
+           coalesce(array_agg(l.id) FILTER (WHERE l.id IS NOT NULL AND greatest(t.segments, t.txns) >= p_batch), '{}'), array_agg(l.ctid ORDER BY t.partition_id)
+      INTO moved, busy, more, v_rows
       FROM unnest(v_plan) AS t
-     CROSS JOIN LATERAL (
+      LEFT JOIN LATERAL (
             SELECT p.id, p.ctid FROM queen.log_partitions p
              WHERE p.id BETWEEN t.partition_id AND t.partition_id AND p.log_start = t.log_from AND p.txns_start = t.txns_from
                -- The update must not wait for a move's freeze while it holds the partitions of other tenants.
                AND CASE WHEN p.moving_tenant IS NULL THEN true
                         WHEN pg_try_advisory_xact_lock_shared(queen.fence_lock(p.moving_tenant)) THEN NOT queen.is_frozen(p.moving_tenant) END
-             ORDER BY p.id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) l;
+             ORDER BY p.id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) l ON true;
 
     WITH plan AS (
-        SELECT t.*, v_unfinished[t.ordinality] AS unfinished FROM unnest(v_plan) WITH ORDINALITY AS t WHERE t.partition_id = ANY (moved)
+        SELECT t.*, v_rows[t.ordinality] AS address, least(coalesce(v_unfinished[t.ordinality], 0), t.by_age + t.by_wait) AS unfinished
+          FROM unnest(v_plan) WITH ORDINALITY AS t WHERE v_rows[t.ordinality] IS NOT NULL
     ), done AS (
         UPDATE queen.log_partitions p
            SET log_start = t.log_below, txns_start = t.txns_below,
                retained_bytes = p.retained_bytes - t.raw_bytes, segments = p.segments - t.segments,
                idle_since = p.last_write_at,
                -- What a push added after the plan is seen here: the statement is later than the lock.
-               oldest_live_at = CASE WHEN t.segments = 0 THEN p.oldest_live_at ELSE (
+               oldest_live_at = CASE WHEN t.segments = 0 THEN p.oldest_live_at WHEN t.log_below <= p.last_offset THEN (
                    SELECT s.created_at FROM queen.log_segments s
                     WHERE s.partition_id = p.id AND s.base_offset >= t.log_below ORDER BY s.base_offset LIMIT 1) END,
-               oldest_txn_at = CASE WHEN t.txns = 0 THEN p.oldest_txn_at ELSE (
+               oldest_txn_at = CASE WHEN t.txns = 0 THEN p.oldest_txn_at WHEN t.txns_below <= p.last_offset THEN (
                    SELECT x.created_at FROM queen.log_txns x
                     WHERE x.partition_id = p.id AND x.base_offset >= t.txns_below ORDER BY x.base_offset LIMIT 1) END
-          FROM plan t WHERE p.ctid = v_rows[array_position(moved, t.partition_id)]
+          FROM plan t WHERE p.ctid = t.address
+        RETURNING p.queue_id, t.*
     ), listed AS (
         INSERT INTO queen.log_trims (partition_id, segments_from, segments_below, txns_from, txns_below, log_rows)
         SELECT t.partition_id, t.log_from, t.log_below, t.txns_from, t.txns_below, t.segments + t.txns FROM plan t
-    ), owned AS (
-        SELECT t.*, q.tenant_id, q.name FROM plan t
-         CROSS JOIN LATERAL queen.partition_row(t.partition_id) p
-         CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
+    ), removed AS (
+        SELECT q.tenant_id, q.name, r.* FROM (
+            SELECT o.queue_id, k.kind, min(o.partition_id) AS partition_id, sum(k.messages) AS messages, sum(k.bytes) AS bytes,
+                   sum(k.unfinished) AS unfinished, count(*) AS events
+              FROM done o
+             CROSS JOIN LATERAL (
+                    SELECT 'retention', o.by_age, o.bytes_by_age, greatest(o.unfinished - o.by_wait, 0)
+                    UNION ALL SELECT 'completed_retention', o.by_completion, o.bytes_by_completion, 0::bigint
+                    UNION ALL SELECT 'eviction', o.by_wait, o.bytes_by_wait, least(o.unfinished, o.by_wait)) AS k (kind, messages, bytes, unfinished)
+             WHERE o.segments > 0 AND k.messages > 0 GROUP BY 1, 2) r
+         CROSS JOIN LATERAL queen.queue_row(r.queue_id) q
     ), freed AS (
         INSERT INTO queen.retained_ledger (tenant_id, bytes)
-        SELECT o.tenant_id, -sum(o.raw_bytes) FROM owned o GROUP BY 1 HAVING sum(o.raw_bytes) <> 0
-    ), told AS (
+        SELECT r.tenant_id, -sum(r.bytes) FROM removed r GROUP BY 1 HAVING sum(r.bytes) <> 0
+    ), recorded AS (
         INSERT INTO queen.retention_history (tenant_id, queue, partition_id, kind, messages, raw_bytes, unfinished, events)
-        SELECT o.tenant_id, o.name, min(o.partition_id), k.kind, sum(k.messages), sum(k.bytes), sum(k.unfinished), count(*)
-          FROM owned o
-         CROSS JOIN LATERAL (VALUES
-                ('retention', o.by_age, o.bytes_by_age, greatest(o.unfinished - o.by_wait, 0)),
-                ('completed_retention', o.by_completion, o.bytes_by_completion, 0),
-                ('eviction', o.by_wait, o.bytes_by_wait, least(o.unfinished, o.by_wait))) AS k (kind, messages, bytes, unfinished)
-         WHERE k.messages > 0 GROUP BY o.tenant_id, o.name, k.kind
+        SELECT r.tenant_id, r.name, r.partition_id, r.kind, r.messages, r.bytes, r.unfinished, r.events FROM removed r
     )
     SELECT coalesce(sum(t.segments), 0), coalesce(sum(t.txns), 0), coalesce(sum(t.raw_bytes), 0),
-           coalesce(sum(t.by_age), 0), coalesce(sum(t.by_completion), 0), coalesce(sum(t.by_wait), 0)
-      INTO segments, txns, raw_bytes, by_age, by_completion, by_wait FROM plan t;
-    IF by_age + by_wait > 0 THEN
-        PERFORM queen.end_removed_waits(ARRAY(SELECT t.partition_id FROM unnest(v_plan) WITH ORDINALITY AS t
-                                               WHERE v_unfinished[t.ordinality] > 0 AND t.partition_id = ANY (moved)));
+           coalesce(sum(t.by_age), 0), coalesce(sum(t.by_completion), 0), coalesce(sum(t.by_wait), 0),
+           array_agg(t.partition_id) FILTER (WHERE t.unfinished > 0 AND EXISTS (
+               SELECT FROM queen.log_consumers k WHERE k.partition_id = t.partition_id AND greatest(k.retry_at, k.next_retry) > now() OFFSET 0)),
+           array_agg(t.partition_id) FILTER (WHERE t.segments > 0 AND EXISTS (
+               SELECT FROM queen.cancelled_jobs c WHERE c.partition_id = t.partition_id OFFSET 0))
+      INTO segments, txns, raw_bytes, by_age, by_completion, by_wait, v_waiting, v_cancelled FROM plan t;
+    IF v_waiting IS NOT NULL THEN
+        PERFORM queen.end_removed_waits(v_waiting);
     END IF;
-    IF segments > 0 THEN
-        -- Only where jobs were cancelled, because it reads every version of the cursors that a long snapshot keeps.
-        PERFORM queen.forget_removed_cancels(ARRAY(
-            SELECT m.id FROM unnest(moved) AS m (id) WHERE EXISTS (SELECT FROM queen.cancelled_jobs c WHERE c.partition_id = m.id OFFSET 0)));
+    IF v_cancelled IS NOT NULL THEN -- only there, because it reads every version of the cursors that a long snapshot keeps
+        PERFORM queen.forget_removed_cancels(v_cancelled);
     END IF;
-    busy := ARRAY(SELECT t.partition_id FROM unnest(v_plan) AS t WHERE t.partition_id <> ALL (moved));
-    more := ARRAY(SELECT t.partition_id FROM unnest(v_plan) AS t WHERE t.partition_id = ANY (moved) AND t.segments + t.txns >= p_batch);
 END $$;
 
 -- trim_partitions is trim_batch as brokers up to 0.5.0 call it.
@@ -452,36 +521,46 @@ $$;
 -- It takes the newest ranges first, because a long snapshot keeps all that were swept earlier in the index.
 CREATE OR REPLACE FUNCTION queen.sweep_trimmed(p_task text, p_holder text, p_fence bigint, p_limit bigint) RETURNS bigint
 LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan
 SET enable_seqscan = off
+SET enable_bitmapscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
 SET jit = off
 AS $$
 DECLARE
-    v_ids bigint[] := '{}';
+    -- A loop over a query would fetch ahead, and so lock ranges that a concurrent sweep could take.
+    v_free CURSOR FOR SELECT t.ctid, t.log_rows FROM queen.log_trims t ORDER BY t.id DESC FOR UPDATE SKIP LOCKED;
+    v_taken tid[] := '{}';
     v_rows bigint := 0;
-    v_trim record;
-    v_segments bigint;
-    v_txns bigint;
 BEGIN
     IF NOT queen.holds_task(p_task, p_holder, p_fence) THEN
         RETURN NULL;
     END IF;
-    FOR v_trim IN SELECT t.id, t.log_rows FROM queen.log_trims t ORDER BY t.id DESC FOR UPDATE SKIP LOCKED LOOP
-        v_ids := v_ids || v_trim.id;
+    FOR v_trim IN v_free LOOP
+        v_taken := array_append(v_taken, v_trim.ctid);
         v_rows := v_rows + v_trim.log_rows;
         EXIT WHEN v_rows >= p_limit;
     END LOOP;
-    DELETE FROM queen.log_segments s USING queen.log_trims t
-     WHERE t.id = ANY (v_ids) AND s.partition_id = t.partition_id
-       AND s.base_offset >= t.segments_from AND s.base_offset < t.segments_below;
-    GET DIAGNOSTICS v_segments = ROW_COUNT;
-    DELETE FROM queen.log_txns x USING queen.log_trims t
-     WHERE t.id = ANY (v_ids) AND x.partition_id = t.partition_id
-       AND x.base_offset >= t.txns_from AND x.base_offset < t.txns_below;
-    GET DIAGNOSTICS v_txns = ROW_COUNT;
-    DELETE FROM queen.log_trims t WHERE t.id = ANY (v_ids);
-    RETURN v_segments + v_txns;
+    WITH taken AS (
+        DELETE FROM queen.log_trims t WHERE t.ctid = ANY (v_taken) RETURNING t.*
+    ), segments AS (
+        DELETE FROM queen.log_segments s WHERE s.ctid = ANY (ARRAY(
+            SELECT x.ctid FROM taken t CROSS JOIN LATERAL (
+                SELECT x.ctid FROM queen.log_segments x
+                 WHERE x.partition_id = t.partition_id AND x.base_offset >= t.segments_from AND x.base_offset < t.segments_below OFFSET 0) x
+             WHERE t.segments_from < t.segments_below))
+        RETURNING 1
+    ), txns AS (
+        DELETE FROM queen.log_txns s WHERE s.ctid = ANY (ARRAY(
+            SELECT x.ctid FROM taken t CROSS JOIN LATERAL (
+                SELECT x.ctid FROM queen.log_txns x
+                 WHERE x.partition_id = t.partition_id AND x.base_offset >= t.txns_from AND x.base_offset < t.txns_below OFFSET 0) x
+             WHERE t.txns_from < t.txns_below))
+        RETURNING 1
+    )
+    SELECT (SELECT count(*) FROM segments) + (SELECT count(*) FROM txns) INTO v_rows;
+    RETURN v_rows;
 END $$;
 
 -- idle_partitions lists partitions that are empty and to which nobody has come for p_idle. Vetoes: a timer, a dead letter, a live

@@ -116,7 +116,7 @@ func (c *Broker) declare(s *conf.Set) {
 	s.Section("broker", "Broker: retention. It runs on one broker of a cell at a time.", "up", "broker")
 	s.Duration(&c.RetentionInterval, "retention_interval", "Shortest interval between retention runs.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))
 	conf.Int(s, &c.RetentionBatch, "retention_batch_size", "Rows that one retention step removes from a partition.", 1, janitor.MaxBatchSize, conf.Env("RETENTION_BATCH_SIZE"))
-	conf.Int(s, &c.RetentionParallelism, "retention_parallelism", "Concurrent retention steps; each uses a database connection.", 1, janitor.MaxParallelism, conf.Env("RETENTION_PARALLELISM"))
+	conf.Int(s, &c.RetentionParallelism, "retention_parallelism", "Concurrent retention steps; each uses a database connection. Retention that is behind adds steps up to an eighth of the pool.", 1, janitor.MaxParallelism, conf.Env("RETENTION_PARALLELISM"))
 	s.Bool(&c.CleanupPartitions, "partition_cleanup", "Delete empty partitions that have been idle for broker.partition_cleanup_days.", conf.Env("QUEEN_PARTITION_CLEANUP_ENABLED"))
 	conf.Int(s, &c.CleanupDays, "partition_cleanup_days", "Days that an empty partition must be idle before broker.partition_cleanup deletes it.", 1, janitor.MaxDays, conf.Env("PARTITION_CLEANUP_DAYS"))
 	conf.Int(s, &c.HistoryDays, "history_days", "Days of throughput and retention history to keep.", 2, janitor.MaxDays, atLeast("METRICS_RETENTION_DAYS", 2))
