@@ -1,9 +1,15 @@
 package broker
 
 import (
+	"context"
 	"fmt"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/broker/internal/lanes"
 	"github.com/queengate/queengate/broker/store"
@@ -13,13 +19,18 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-func TestTheDefaultPoolRunsFourStatementsOfEachKindAtOnce(t *testing.T) {
-	t.Parallel()
+func defaultPool(t *testing.T) *pgxpool.Pool {
 	pool, err := pg.Open(t.Context(), pg.Config{DSN: pgtest.DSN(t, migrations.Broker), MaxConn: defaultPoolSize})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(pool.Close)
+	return pool
+}
+
+func TestTheDefaultPoolRunsFourStatementsOfEachKindAtOnce(t *testing.T) {
+	t.Parallel()
+	pool := defaultPool(t)
 	db := &bundleGate{Store: store.New(pool)}
 	w := serveFrom(t, pool, db, nil)
 
@@ -73,5 +84,62 @@ func TestTheDefaultPoolRunsFourStatementsOfEachKindAtOnce(t *testing.T) {
 	})
 	if left := w.pop("q").Messages; len(left) > 0 {
 		t.Errorf("%d messages are left", len(left))
+	}
+}
+
+// slowJobs makes claims and acks slow, and notes when eight of their statements have run at once.
+type slowJobs struct {
+	Store
+	running atomic.Int64
+	eight   atomic.Bool
+}
+
+func (s *slowJobs) delay(calls int) {
+	if s.running.Add(1) >= 8 {
+		s.eight.Store(true)
+	}
+	time.Sleep(time.Duration(calls) * 10 * time.Millisecond)
+	s.running.Add(-1)
+}
+
+func (s *slowJobs) ClaimBundle(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error) {
+	s.delay(len(claims))
+	return s.Store.ClaimBundle(ctx, claims)
+}
+
+func (s *slowJobs) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
+	s.delay(len(groups))
+	return s.Store.AckBundle(ctx, groups)
+}
+
+func TestTheDefaultPoolRunsEightSlowStatementsOfJobQueuesAtOnce(t *testing.T) {
+	t.Parallel()
+	pool := defaultPool(t)
+	db := &slowJobs{Store: store.New(pool)}
+	w := serveFrom(t, pool, db, nil)
+	const queues, workers, jobs = 16, 4, 20 // workers per queue, and jobs per worker
+	for q := range queues {
+		w.do("POST", "/api/v1/configure", fmt.Sprintf(`{"queue":"q%d","options":{"unordered":true}}`, q)).want(t, 200)
+		w.push(`{"items":[` + strings.Repeat(fmt.Sprintf(`,{"queue":"q%d","payload":1}`, q), workers*jobs)[1:] + `]}`)
+	}
+	var wg sync.WaitGroup
+	var seen sync.Map
+	for i := range queues * workers {
+		wg.Go(func() {
+			for range jobs {
+				got := w.pop(fmt.Sprintf("q%d?batch=1&wait=true", i%queues)).Messages
+				if len(got) != 1 || !w.ack("completed", "", got...)[0].Success {
+					t.Errorf("worker %d could not complete %+v", i, got)
+					return
+				}
+				if _, repeated := seen.LoadOrStore(got[0].ID, true); repeated {
+					t.Errorf("job %s ran twice", got[0].ID)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if !db.eight.Load() {
+		t.Error("fewer than eight statements ran at once")
 	}
 }

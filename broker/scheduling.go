@@ -63,6 +63,9 @@ func (b *Broker) initScheduling() {
 	b.connections = &dbwork.Connections{Scheduler: fair.NewScheduler(limits, b.weights.Of), Refusal: b.noConnectionTurn}
 	b.batchers.waits = batch.NewWaitSlots(size)
 	b.cfg.Fuse.Lanes = lanes.ForPool(size)
+	if n := b.cfg.Fuse.Lanes; n > 1 {
+		b.batchers.jobLanes = batch.NewJobLanes(2 * n) // those of claims and of acks
+	}
 	b.cfg.Fuse.Contended = b.connections.Contended
 	b.resources = &httpapi.Resources{
 		Responses: &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait},

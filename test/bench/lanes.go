@@ -20,19 +20,21 @@ const (
 type laneLoad struct {
 	name   string
 	writes string // the rest of a CREATE TRIGGER for the rows that it writes
-	fill   int    // messages that it needs
+	fill   func(t *target, queue string) error
 	run    func(ctx context.Context, t *target, queue string, d time.Duration) (sample, error)
 }
 
 // lanes measures what statements that run side by side gain. A sleep per row stands in for a database with idle cores.
 // Without it the rows show what lanes cost on this machine's cores, and behind a slow network.
 func (w *world) lanes() group {
-	const few, backlog = 2 * laneCallers, 200_000
+	const messages = 200_000
+	few := func(t *target, queue string) error { return t.fill(queue, 2*laneCallers, 2*laneCallers) }
+	backlog := func(t *target, queue string) error { return t.fill(queue, 2*laneCallers, messages) }
 	push := func(ctx context.Context, t *target, queue string, d time.Duration) (sample, error) {
 		return t.pushOn(ctx, queue, production{producers: laneCallers, batch: 1}, d)
 	}
 	drain := func(ctx context.Context, t *target, queue string, d time.Duration) (sample, error) {
-		return t.empty(ctx, queue, drainage{consumers: laneCallers, query: "batch=1", messages: backlog / 2}, d)
+		return t.empty(ctx, queue, drainage{consumers: laneCallers, query: "batch=1", messages: messages / 2}, d)
 	}
 	g := group{name: "lanes"}
 	compare := func(l laneLoad, delay time.Duration, goal float64) {
@@ -48,6 +50,7 @@ func (w *world) lanes() group {
 	compare(laneLoad{"local-drain", "", backlog, drain}, 0, 0.97)
 	compare(laneLoad{"remote-push", "", few, push}, time.Millisecond, 0)
 	compare(laneLoad{"remote-drain", "", backlog, drain}, time.Millisecond, 0)
+	g.cases = append(g.cases, w.jobLanes()...)
 	return g
 }
 
@@ -84,7 +87,7 @@ func (w *world) onLanes(l laneLoad, pool int, delay time.Duration) func(context.
 				return sample{}, err
 			}
 			queue := fresh("lanes")
-			if err := t.fill(queue, 2*laneCallers, l.fill); err != nil {
+			if err := l.fill(t, queue); err != nil {
 				return sample{}, err
 			}
 			if l.writes != "" {

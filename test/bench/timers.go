@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -23,26 +24,28 @@ func (w *world) timers() group {
 	return group{
 		name: "timers", alone: true,
 		cases: []kase{
-			{"timers-push-b1", "push of 1, 64 producers", w.onTimerRig(func(r timerRig, ctx context.Context, d time.Duration) (sample, error) {
+			{"timers-push-b1", "push of 1, 64 producers", w.onTimerRig(1, func(r timerRig, ctx context.Context, d time.Duration) (sample, error) {
 				return w.spreadPush(ctx, []*lone{r.broker}, production{producers: producers, batch: 1}, d)
 			})},
-			{"timers-burst", "100,000 timers due together, 64 partitions", w.onTimerRig(timerRig.burst)},
-			{"timers-pending", "a broker with 1,000 and with 1,000,000 pending timers", w.onTimerRig(timerRig.pending)},
+			{"timers-burst", "100,000 timers due together, 64 partitions", w.onTimerRig(1, timerRig.burst)},
+			{"timers-brokers1", "5,000 timers due together, one broker", w.timersOnBrokers(1)},
+			{"timers-brokers6", "the same on six brokers", w.timersOnBrokers(6)},
+			{"timers-pending", "a broker with 1,000 and with 1,000,000 pending timers", w.onTimerRig(1, timerRig.pending)},
 		},
 		ratios: []ratio{{"timers fired / single pushes", "timers-burst", "timers-push-b1", 1, 1}},
 	}
 }
 
-// timerRig is a fresh broker and a session on its database.
+// timerRig is one of some fresh brokers, and a session on its database.
 type timerRig struct {
 	w      *world
 	broker *lone
 	db     *pgx.Conn
 }
 
-func (w *world) onTimerRig(run func(timerRig, context.Context, time.Duration) (sample, error)) func(context.Context, time.Duration) (sample, error) {
+func (w *world) onTimerRig(n int, run func(timerRig, context.Context, time.Duration) (sample, error)) func(context.Context, time.Duration) (sample, error) {
 	return func(ctx context.Context, d time.Duration) (sample, error) {
-		return w.together(ctx, 1, false, func(brokers []*lone) (sample, error) {
+		return w.together(ctx, n, false, func(brokers []*lone) (sample, error) {
 			db, err := pgx.Connect(ctx, w.cellDSN)
 			if err != nil {
 				return sample{}, err
@@ -94,11 +97,61 @@ func (r timerRig) burst(ctx context.Context, _ time.Duration) (sample, error) {
 	}
 	window := r.w.open()
 	err := r.schedule("wake", 1, 0) // the broker has not heard of the update
+	if err == nil {
+		err = r.awaitFired(ctx)
+	}
+	return window.close(timersDue), err
+}
+
+func (r timerRig) awaitFired(ctx context.Context) (err error) {
 	for left := 1; err == nil && left > 0; {
 		time.Sleep(10 * time.Millisecond)
 		err = r.db.QueryRow(ctx, "SELECT sum(timers) FROM queen.timer_counts").Scan(&left)
 	}
-	return window.close(timersDue), err
+	return err
+}
+
+// countTimerReads wraps queen.due_timers, so that a sequence counts its rows.
+const countTimerReads = `CREATE SEQUENCE public.timer_reads;
+ALTER FUNCTION queen.due_timers RENAME TO uncounted_timers;
+DO $$ BEGIN EXECUTE format('CREATE FUNCTION queen.due_timers(integer[], bigint[], integer, bigint) RETURNS %s LANGUAGE sql AS %L',
+	pg_get_function_result('queen.uncounted_timers'::regproc),
+	'SELECT * FROM queen.uncounted_timers($1, $2, $3, $4) WHERE nextval(''public.timer_reads'') > 0'); END $$`
+
+const stopCountingTimerReads = `DROP FUNCTION queen.due_timers; DROP SEQUENCE public.timer_reads; ALTER FUNCTION queen.uncounted_timers RENAME TO due_timers`
+
+// timersOnBrokers measures the work that brokers repeat when they all wake for the same timers.
+func (w *world) timersOnBrokers(brokers int) func(context.Context, time.Duration) (sample, error) {
+	const count, notice = 5000, 4 * time.Second // every broker polls within that time
+	return w.onTimerRig(brokers, func(r timerRig, ctx context.Context, _ time.Duration) (s sample, err error) {
+		if err := r.fill(count); err != nil {
+			return s, err
+		}
+		if _, err := r.db.Exec(ctx, countTimerReads); err != nil {
+			return s, err
+		}
+		defer func() {
+			_, stopped := r.db.Exec(ctx, stopCountingTimerReads)
+			err = errors.Join(err, stopped)
+		}()
+		due := time.Now().Add(notice)
+		if _, err := r.db.Exec(ctx, "UPDATE queen.timers SET deliver_at = $1", due); err != nil {
+			return s, err
+		}
+		time.Sleep(time.Until(due) - 100*time.Millisecond)
+		window := w.open()
+		if err := r.awaitFired(ctx); err != nil {
+			return s, err
+		}
+		fired, reads := window.close(count), 0.0
+		err = r.db.QueryRow(ctx, "SELECT last_value FROM public.timer_reads").Scan(&reads)
+		s.figures = []figure{
+			{"reads per timer", "", reads / count, 1.2, 1.2},
+			{"CPU of PostgreSQL per timer", "µs", 1000 * ms(fired.postgres), 0, 0},
+			{"CPU of queengate per timer", "µs", 1000 * ms(fired.ours), 0, 0},
+		}
+		return s, err
+	})
 }
 
 func (r timerRig) pending(ctx context.Context, d time.Duration) (s sample, err error) {

@@ -97,9 +97,11 @@ func (c *Combiner[In, Out, K]) runIsolated(tenant uuid.UUID, iso *isolation[In, 
 	for len(iso.calls) > 0 {
 		batch := slices.Clone(iso.calls[:min(len(iso.calls), c.Max)])
 		iso.calls = slices.Delete(iso.calls, 0, len(batch))
+		c.holdQueuesLocked(batch)
 		c.mu.Unlock()
 		took := c.runAlone(tenant, batch)
 		c.mu.Lock()
+		c.releaseQueuesLocked(batch, took, false)
 		// The duration also reveals the lock of a statement that gives up on it without an error, as a claim does. The time
 		// is set only once, or slow commits would keep a tenant isolated.
 		if iso.until.IsZero() && took >= max(minOwnLockWait, 3*c.load.duration) {
@@ -108,10 +110,11 @@ func (c *Combiner[In, Out, K]) runIsolated(tenant uuid.UUID, iso *isolation[In, 
 		free := !slices.ContainsFunc(batch, func(p *Call[In, Out]) bool { return p.locked }) && !time.Now().Before(iso.until)
 		iso.calls = c.finishOrKeepLocked(append(iso.calls, batch...))
 		if free || c.SkipsLocked {
+			iso.running, iso.until = false, time.Time{} // first, so that the calls may use job lanes
 			for _, p := range iso.calls {
 				c.makeReadyLocked(p)
 			}
-			iso.calls, iso.until = nil, time.Time{}
+			iso.calls = nil
 		}
 		if len(iso.calls) > 0 {
 			c.resumeLocked()
@@ -173,4 +176,5 @@ func (c *Combiner[In, Out, K]) resumeLocked() {
 	} else if c.ready.Len() > 0 {
 		go c.runBatch(c.takeBatchLocked())
 	}
+	c.openJobLanesLocked()
 }

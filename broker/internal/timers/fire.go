@@ -17,10 +17,12 @@ import (
 )
 
 const (
-	// pollInterval is the longest sleep, and so the time to take over the timers of a broker that has stopped.
+	// pollInterval is the longest sleep, and so the time to take over the timers of a broker that has stopped or hangs.
 	pollInterval = 2 * time.Second
 	// roundInterval is the least time between the starts of two rounds. Timers that fall due within it share a commit.
 	roundInterval = 10 * time.Millisecond
+	// standbyInterval applies while other brokers fire all due shards. It delays no timer, because they look for the next after each round.
+	standbyInterval = 250 * time.Millisecond
 	// retryInterval applies after an error, during a pause and to a postponed partition.
 	retryInterval = 500 * time.Millisecond
 	// invalidInterval is how long a partition is left out if its rows are invalid, which only an operator can change.
@@ -89,12 +91,18 @@ func (f *firer) round(ctx context.Context) (time.Duration, error) {
 	if f.deps.Paused().TimersFire || f.deps.PushesOpen(now) != nil {
 		return retryInterval, nil
 	}
-	due, err := f.deps.DB.DueTimers(ctx, shards, skip, maxRoundTimers, maxRoundBytes)
-	if err != nil {
-		return 0, err
+	fired, err := f.withFreeShards(ctx, shards, func(ctx context.Context, free []int32) error {
+		due, err := f.deps.DB.DueTimers(ctx, free, skip, maxRoundTimers, maxRoundBytes)
+		if err != nil {
+			return err
+		}
+		busy, err := f.fire(ctx, f.prepareBatches(due))
+		f.startWaits(ctx, busy)
+		return err
+	})
+	if !fired {
+		return standbyInterval, err
 	}
-	busy, err := f.fire(ctx, f.prepareBatches(due))
-	f.startWaits(ctx, busy)
 	return 0, err
 }
 

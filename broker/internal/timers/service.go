@@ -1,5 +1,5 @@
 // Package timers schedules messages for later and fires them when they are due. Pending timers exist only in
-// PostgreSQL, and every broker fires any of them (docs/adr/0017-timers-and-headers.md).
+// PostgreSQL, and any broker fires them, one at a time per shard (docs/adr/0017-timers-and-headers.md).
 package timers
 
 import (
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/broker/fuse"
@@ -42,6 +43,7 @@ type Deps struct {
 
 	Waits  *batch.WaitSlots
 	Commit func([]*store.TimerCall, dbwork.LockWait) ([]store.TimerOutcome, error) // DB.ApplyTimers with the broker's timeout
+	InTx   func(ctx context.Context, op string, f func(pgx.Tx) error) error        // nil: shards are not locked
 
 	Paused       func() store.Paused
 	PushesOpen   func(time.Time) error
