@@ -406,7 +406,7 @@ CREATE INDEX log_partitions_idle ON queen.log_partitions USING btree (GREATEST(c
 CREATE INDEX log_partitions_live_due ON queen.log_partitions USING btree (queue_id, oldest_live_at, id) WHERE (oldest_live_at IS NOT NULL);
 CREATE INDEX log_partitions_txn_due ON queen.log_partitions USING btree (queue_id, oldest_txn_at, id) WHERE (oldest_txn_at IS NOT NULL);
 CREATE TRIGGER schedule_trim_insert AFTER INSERT ON queen.log_partitions FOR EACH ROW WHEN (COALESCE(new.oldest_live_at, new.oldest_txn_at) IS NOT NULL) EXECUTE FUNCTION queen.schedule_trim();
-CREATE TRIGGER schedule_trim_update AFTER UPDATE OF oldest_live_at, oldest_txn_at ON queen.log_partitions FOR EACH ROW WHEN ((new.oldest_live_at >= old.oldest_live_at AND new.oldest_txn_at >= old.oldest_txn_at) IS NOT TRUE) EXECUTE FUNCTION queen.schedule_trim();
+CREATE TRIGGER schedule_trim_update AFTER UPDATE OF oldest_live_at, oldest_txn_at ON queen.log_partitions FOR EACH ROW WHEN (new.oldest_live_at < COALESCE(old.oldest_live_at, 'infinity'::timestamp with time zone) OR new.oldest_txn_at < COALESCE(old.oldest_txn_at, 'infinity'::timestamp with time zone)) EXECUTE FUNCTION queen.schedule_trim();
 CREATE TRIGGER track_changes AFTER DELETE OR UPDATE ON queen.log_partitions FOR EACH ROW WHEN (old.moving_tenant IS NOT NULL) EXECUTE FUNCTION queen.track_changes();
 CREATE TRIGGER track_inserts AFTER INSERT ON queen.log_partitions REFERENCING NEW TABLE AS inserted FOR EACH STATEMENT EXECUTE FUNCTION queen.track_inserts();
 
