@@ -46,8 +46,8 @@ var framesCall = hotStatement("frames", `
 SELECT s.job, s.id, s.base_offset, s.offsets, g.created_at, g.blob
   FROM (SELECT w.job, p.id, g.base_offset, array_agg(w.at) AS offsets
           FROM unnest($3::integer[], $4::bigint[]) AS w(job, at)
-          JOIN queen.log_partitions p ON p.uid = ($2::uuid[])[w.job + 1]
-          JOIN queen.queues q ON q.id = p.queue_id AND q.tenant_id = ($1::uuid[])[w.job + 1]
+         CROSS JOIN LATERAL (SELECT p.id, p.queue_id FROM queen.log_partitions p WHERE p.uid = ($2::uuid[])[w.job + 1] LIMIT 1) p
+          JOIN LATERAL queen.queue_row(p.queue_id) q ON q.tenant_id = ($1::uuid[])[w.job + 1]
          CROSS JOIN LATERAL (
                SELECT g.base_offset, g.end_offset FROM queen.log_segments g
                 WHERE g.partition_id = p.id AND g.base_offset <= w.at

@@ -79,7 +79,7 @@ BEGIN
                 SELECT p.id, p.name, p.last_offset, p.log_start, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit, q.unordered,
                        q.dead_letter_queue OR q.dlq_after_max_retries AS has_dlq, q.retry_backoff_ms, q.retry_backoff_max_ms
                   FROM queen.log_partitions p
-                  JOIN queen.queues q ON q.id = p.queue_id
+                 CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
                  WHERE p.uid = g.uid AND q.tenant_id = g.tenant LIMIT 1) p ON true
           LEFT JOIN LATERAL (
                 SELECT k.committed, k.batch_end, k.batch_retry_count, k.worker_id, k.lease_expires_at > v_now AS live,
@@ -238,9 +238,9 @@ BEGIN
                        greatest(CASE WHEN k.lease_conflated AND k.batch_end IS NOT NULL THEN k.batch_end
                                      ELSE k.committed + 1 END, p.txns_start) AS low
                   FROM queen.log_partitions p
-                  JOIN queen.queues q ON q.id = p.queue_id
-                  JOIN queen.log_consumers k ON k.partition_id = p.id
-                 WHERE p.uid = g.uid AND q.tenant_id = g.tenant AND k.consumer_group = g.grp LIMIT 1) k
+                 CROSS JOIN LATERAL queen.queue_row(p.queue_id) q -- plain joins, planned on a small cell, would read all queues and cursors
+                 CROSS JOIN LATERAL (SELECT * FROM queen.log_consumers k WHERE k.partition_id = p.id AND k.consumer_group = g.grp LIMIT 1) k
+                 WHERE p.uid = g.uid AND q.tenant_id = g.tenant LIMIT 1) k
          WHERE g.first IS NOT NULL AND k.high - k.low < p_width
     ), found AS (
         SELECT s.n, t.base_offset + x AS at, substring(t.hashes FROM x::integer * 16 + 1 FOR 16) AS hash, s.delivered_from
