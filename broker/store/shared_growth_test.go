@@ -28,8 +28,8 @@ counts AS (INSERT INTO queen.timer_counts SELECT tenant_id, false, 1 FROM t)
 INSERT INTO queen.timers SELECT q.tenant_id, gen_random_uuid(), p.id, now() + interval '1 day', now(), now(), 0, p.id % 64, 'orders', 'k', 'k', '', ''
   FROM p JOIN q ON q.id = p.queue_id`
 
-// useSharedCommits claims, renews and acks in every way on both kinds of queue, and sets and fires a timer.
-func (w *world) useSharedCommits() {
+// useSharedCommits claims, renews and acks in every way on both kinds of queue, and sets and fires a timer in p.
+func (w *world) useSharedCommits(p Partition) {
 	ordered, jobs := w.lane(uuid.NewString()), w.newJobs("")
 	for _, l := range []lane{ordered, jobs.lane} {
 		w.push(l, 4)
@@ -47,7 +47,6 @@ func (w *world) useSharedCommits() {
 			}
 		}
 	}
-	p := w.timerPartition(w.tenant, "p")
 	w.applyTimers(scheduleCall(p, time.Hour, "later"), scheduleCall(p, 0, "now"))
 	if fired, err := w.store.FireTimers(w.ctx, w.dueTimers(10, 1<<20), false); err != nil || len(fired) != 1 {
 		w.t.Fatalf("fired %+v, %v", fired, err)
@@ -72,13 +71,14 @@ func TestSharedCommitsDoNotReadOtherQueues(t *testing.T) {
 	}
 	t.Cleanup(pool.Close)
 	w := worldOn(t, pool)
+	p := w.timerPartition(w.tenant, "p")
 	for range 6 { // after which PostgreSQL keeps its plans
-		w.useSharedCommits()
+		w.useSharedCommits(p)
 	}
 	w.exec(addNeighbours, wire.QueueModeGroup)
 	w.exec("INSERT INTO queen.queues (tenant_id, name) SELECT $1, n FROM generate_series(1, 1000) n", w.tenant)
 	for _, plans := range []string{"of a small cell", "after ANALYZE"} {
-		rows := w.rowsRead(w.useSharedCommits)
+		rows := w.rowsRead(func() { w.useSharedCommits(p) })
 		if rows["log_consumers_pkey"] == 0 {
 			t.Fatal("no reads were counted")
 		}

@@ -10,7 +10,7 @@ import (
 // so frees them.
 const lockShards = `SELECT ARRAY(SELECT shard FROM unnest($1::integer[]) AS shard
                                   WHERE pg_try_advisory_xact_lock(hashtextextended('queen.timer_shard', shard)))
-  FROM set_config('idle_in_transaction_session_timeout', $2::bigint::text, true)`
+  FROM set_config('idle_in_transaction_session_timeout', $2::integer::text, true)`
 
 // withFreeShards calls fire with the shards that it could lock, and reports whether there were any.
 //
