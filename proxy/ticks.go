@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/edge"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -38,6 +39,11 @@ type tickPusher struct {
 }
 
 func (g tickPusher) Cluster(id uuid.UUID) *plans.Cluster { return g.book.Snapshot().ClusterByID(id) }
+
+func (g tickPusher) CellDown(cell string) bool {
+	p, err := g.pools.Get(g.book.Snapshot(), cell)
+	return err != nil || p.Pick(0, upstream.NeedReady, nil) == nil
+}
 
 // Push never lets a broker spool the tick: the schedule retries it, and a spooled tick could not be looked up.
 func (g tickPusher) Push(cluster *plans.Cluster, t schedule.Tick) *wire.Error {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/plans"
@@ -21,6 +20,8 @@ const (
 	// A gateway pushes one batch of a cluster at a time, and batchesPerCell in each cell. A cell that hangs delays no other.
 	batchSize      = 16
 	batchesPerCell = 4
+	// finishedBuffer is how many finished batches one claim can replace.
+	finishedBuffer = 256
 	// leaseTime is short enough for another gateway to push a tick before the next one. A slow batch renews its lease.
 	leaseTime = 15 * time.Second
 	// A failed push is repeated after its Retry-After, within these bounds.
@@ -41,6 +42,8 @@ type Tick struct {
 type Gateway interface {
 	// Cluster returns a cluster with its current plan and cell, or nil.
 	Cluster(id uuid.UUID) *plans.Cluster
+	// CellDown reports whether this gateway's probes find no broker of a cell that could store a tick. It does not block.
+	CellDown(cell string) bool
 	// Push admits and stores a tick like a client's push.
 	Push(c *plans.Cluster, t Tick) *wire.Error
 	// Stored reports whether the tick's partition holds its message.
@@ -50,70 +53,42 @@ type Gateway interface {
 // Run pushes due ticks until ctx ends, and then finishes those that it has claimed. It also re-encrypts payloads after a
 // key rotation.
 func (s *Service) Run(ctx context.Context, g Gateway) error {
-	var (
-		running sync.WaitGroup
-		busy    sync.Map // set of the ids of clusters that have a goroutine
-		cells   = map[string]*semaphore.Weighted{}
-		failing bool
-	)
+	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { s.reencrypt(ctx) })
-	for range wait.Every(ctx, pollInterval) {
-		due, err := s.dueClusters(ctx)
+	l, finished, failing := newBacklog(), make(chan *batch, finishedBuffer), false
+	for tick := time.Tick(pollInterval); ; {
+		var err error
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick:
+			err = s.poll(ctx, g, l)
+		case b := <-finished:
+			l.finish(b)
+		}
+		for range len(finished) {
+			l.finish(<-finished)
+		}
+		var batches []*batch
+		if err == nil {
+			batches, err = s.claim(ctx, l)
+		}
 		if err != nil && !failing && ctx.Err() == nil {
 			s.log.Warn("cannot read due schedules; will retry", "err", err)
 		}
 		failing = err != nil
-		for _, id := range due {
-			c := g.Cluster(id)
-			if c == nil {
-				continue
-			}
-			if _, has := busy.LoadOrStore(id, nil); has {
-				continue
-			}
-			if cells[c.Cell] == nil {
-				cells[c.Cell] = semaphore.NewWeighted(batchesPerCell)
-			}
-			turns := cells[c.Cell]
+		for _, b := range batches {
 			running.Go(func() {
-				defer busy.Delete(id)
-				// The semaphore serves waiters in order, so clusters alternate after every batch.
-				for more := true; more && turns.Acquire(ctx, 1) == nil; {
-					more = s.runBatch(ctx, g, id)
-					turns.Release(1)
+				b.more = s.runBatch(ctx, g, b)
+				select {
+				case finished <- b:
+				case <-ctx.Done():
 				}
 			})
 		}
 	}
-	return nil
 }
-
-func (s *Service) dueClusters(ctx context.Context) ([]uuid.UUID, error) {
-	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
-	defer cancel()
-	rows, _ := s.pool.Query(ctx, `SELECT cluster_id FROM queengate.schedules WHERE due_at <= (SELECT queengate.schedule_clock())
-		GROUP BY cluster_id ORDER BY min(due_at)`) // CollectRows reports the error
-	return pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
-}
-
-// claimed is a schedule under this gateway's lease. Its fields are the columns of claimBatch.
-type claimed struct {
-	Name, Queue, Partition, Cron, Timezone string
-	Payload                                []byte
-	NextLocal                              string
-	NextTick, Now                          time.Time
-	MaybeStored                            bool // an earlier attempt may have stored the tick
-}
-
-const claimBatch = `
-WITH due AS MATERIALIZED (
-	SELECT name, due_at, lease FROM queengate.schedules WHERE cluster_id = $1 AND due_at <= (SELECT queengate.schedule_clock())
-	ORDER BY due_at LIMIT $2 FOR UPDATE SKIP LOCKED
-)
-UPDATE queengate.schedules s SET lease = $3, due_at = now + $4::interval
-FROM due, queengate.schedule_clock() AS now WHERE s.cluster_id = $1 AND s.name = due.name
-RETURNING s.name, queue, partition, cron, timezone, payload, next_local, next_tick, now, due.lease IS NOT NULL OR due.due_at < now - $5::interval`
 
 // attempt is the result of pushing a claimed schedule's tick.
 type attempt struct {
@@ -125,22 +100,12 @@ type attempt struct {
 	uncertain  bool          // the tick may be stored although it is not finished
 }
 
-// runBatch claims, pushes and advances some due schedules of a cluster. It reports whether to continue at once: a cluster
+// runBatch pushes and advances the schedules of a batch. It reports whether to continue at once: a cluster
 // that is throttled, or whose cell fails, waits for the next poll.
-func (s *Service) runBatch(ctx context.Context, g Gateway, cluster uuid.UUID) (more bool) {
+func (s *Service) runBatch(ctx context.Context, g Gateway, b *batch) (more bool) {
+	cluster, lease, batch := b.cluster, b.lease, b.rows
 	c := g.Cluster(cluster)
-	if c == nil {
-		return false
-	}
-	lease := uuid.New()
-	claimCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
-	defer cancel()
-	rows, _ := s.pool.Query(claimCtx, claimBatch, cluster, batchSize, lease, leaseTime, staleAfter) // CollectRows reports the error
-	batch, err := pgx.CollectRows(rows, pgx.RowToStructByPos[claimed])
-	if err != nil && ctx.Err() == nil {
-		s.log.Warn("cannot claim due schedules; will retry", "cluster", c.Slug, "err", err)
-	}
-	if len(batch) == 0 {
+	if c == nil { // deleted since the poll
 		return false
 	}
 
@@ -166,7 +131,7 @@ func (s *Service) runBatch(ctx context.Context, g Gateway, cluster uuid.UUID) (m
 			WHERE cluster_id = $1 AND name = $2 AND lease = $3`,
 			cluster, batch[i].Name, lease, a.result, a.nextTick, a.retryAfter, a.uncertain, a.nextLocal, a.dropped)
 	}
-	ctx, cancel = context.WithTimeout(ctx, databaseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	if err := s.pool.ExecBatch(ctx, &updates); err != nil {
 		s.log.Warn("cannot advance schedules; will retry when their lease ends", "cluster", c.Slug, "err", err)

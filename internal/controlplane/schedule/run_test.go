@@ -26,6 +26,7 @@ type world struct {
 	t        *testing.T
 	clusters map[uuid.UUID]*plans.Cluster
 	respond  func(*plans.Cluster) *wire.Error // nil: every push succeeds
+	downCell string
 
 	mu     sync.Mutex
 	pushed []string // ids, refused ones included
@@ -88,6 +89,8 @@ func (w *world) put(c *plans.Cluster, name, cron string) {
 
 func (w *world) Cluster(id uuid.UUID) *plans.Cluster { return w.clusters[id] }
 
+func (w *world) CellDown(cell string) bool { return cell == w.downCell }
+
 func (w *world) Stored(context.Context, *plans.Cluster, Tick) (bool, error) { return false, nil }
 
 func (w *world) Push(c *plans.Cluster, t Tick) *wire.Error {
@@ -106,12 +109,34 @@ func (w *world) attempts() []string {
 	return slices.Clone(w.pushed)
 }
 
+// polled returns the backlog of a gateway that has just polled.
+func (w *world) polled() *backlog {
+	l := newBacklog()
+	if err := w.poll(w.t.Context(), w, l); err != nil {
+		w.t.Fatal(err)
+	}
+	return l
+}
+
+// pushClaimed runs the batches of one claim, and reports whether there were any.
+func (w *world) pushClaimed(l *backlog) bool {
+	batches, err := w.claim(w.t.Context(), l)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for _, b := range batches {
+		b.more = w.runBatch(w.t.Context(), w, b)
+		l.finish(b)
+	}
+	return len(batches) > 0
+}
+
 // step runs the schedule a0 at a time, and checks the tick that it tries ("": none) and the last result.
 func (w *world) step(c *plans.Cluster, clock, tick, status string) {
 	w.t.Helper()
 	w.setClock(clock)
 	w.pushed = nil
-	w.runBatch(w.t.Context(), w, c.ID)
+	w.pushClaimed(w.polled())
 	var want []string
 	if tick != "" {
 		want = []string{"schedule:a0:2027-01-01T" + tick + ":00Z"}
