@@ -21,6 +21,7 @@ var purgedTables = map[string][]string{
 	"say_alone":             {"gateways_alone"},
 	"announce_gateway":      {"running_gateways"},
 	"close_billing_month":   {"billable_usage"},
+	"apply_price_changes":   {"price_changes"},
 }
 
 // boundedTables lists the other tables by what limits them.
@@ -29,11 +30,11 @@ var boundedTables = map[string][]string{
 	"an account per CA, and challenges that expire":                       {"acme_storage"},
 	"expires after a day, see refusals.Log.Sweep":                         {"refusals"},
 	"expires, see demand.Recorder.Compact":                                {"demand"},
-	"created by operators":                                                {"cells", "plans", "plan_offers"},
+	"created by operators":                                                {"cells", "cell_sizes", "plans", "plan_offers"},
 	"created by operators, 100 sign-ups an hour, or owners up to a cap":   {"tenants", "clusters"},
 	"created by operators, or by invitations, which have an hourly limit": {"users"},
 	"a row per tenant":                                                    {"acme_order_buckets", "billing_accounts"},
-	"a row per cluster":                                                   {"expiry_checks", "wipes"},
+	"a row per cluster":                                                   {"cluster_counts", "expiry_checks", "wipes"},
 	"a few rows per user":                                                 {"billing_members", "cluster_roles", "former_admins", "identities", "recovery_codes", "tenant_owners"},
 	"a row per task":                                                      {"leases"},
 	"the last 1,000, see begin_epoch":                                     {"epochs"},

@@ -121,6 +121,13 @@ CREATE TABLE queengate.billing_members (
 );
 CREATE INDEX billing_members_tenant ON queengate.billing_members USING btree (tenant_id);
 
+CREATE TABLE queengate.cell_sizes (
+    cell queengate.slug NOT NULL,
+    bytes bigint NOT NULL,
+    PRIMARY KEY (cell),
+    FOREIGN KEY (cell) REFERENCES queengate.cells(slug) ON DELETE CASCADE
+);
+
 CREATE TABLE queengate.cells (
     slug queengate.slug NOT NULL,
     base_url text NOT NULL,
@@ -157,6 +164,14 @@ CREATE TABLE queengate.certificates (
 );
 CREATE INDEX certificates_cluster ON queengate.certificates USING btree (cluster_id);
 
+CREATE TABLE queengate.cluster_counts (
+    cell queengate.slug NOT NULL,
+    plan_code queengate.plan_code NOT NULL,
+    overrides jsonb NOT NULL,
+    clusters bigint NOT NULL,
+    PRIMARY KEY (cell, plan_code, overrides)
+);
+
 CREATE TABLE queengate.cluster_roles (
     tenant_id uuid NOT NULL,
     user_id uuid NOT NULL,
@@ -169,6 +184,7 @@ CREATE TABLE queengate.cluster_roles (
     CHECK (role = ANY (ARRAY['admin'::text, 'producer'::text, 'consumer'::text, 'viewer'::text]))
 );
 CREATE INDEX cluster_roles_cluster ON queengate.cluster_roles USING btree (cluster_id);
+CREATE INDEX cluster_roles_tenant ON queengate.cluster_roles USING btree (tenant_id);
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.cluster_roles FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER check_grant BEFORE INSERT OR UPDATE ON queengate.cluster_roles FOR EACH ROW EXECUTE FUNCTION queengate.check_grant();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.cluster_roles FOR EACH ROW EXECUTE FUNCTION queengate.log_change('role', 'user_id');
@@ -210,6 +226,10 @@ CREATE INDEX clusters_cell ON queengate.clusters USING btree (cell);
 CREATE INDEX clusters_delete_at ON queengate.clusters USING btree (delete_at) WHERE (delete_at IS NOT NULL);
 CREATE INDEX clusters_plan ON queengate.clusters USING btree (plan_code);
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.clusters FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
+CREATE TRIGGER count_deleted AFTER DELETE ON queengate.clusters REFERENCING OLD TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queengate.count_clusters('-1');
+CREATE TRIGGER count_inserted AFTER INSERT ON queengate.clusters REFERENCING NEW TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queengate.count_clusters('1');
+CREATE TRIGGER count_new AFTER UPDATE ON queengate.clusters REFERENCING NEW TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queengate.count_clusters('1');
+CREATE TRIGGER count_old AFTER UPDATE ON queengate.clusters REFERENCING OLD TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queengate.count_clusters('-1');
 CREATE TRIGGER deletion_event AFTER DELETE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.raise_deletion_event();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
 CREATE TRIGGER owner_roles AFTER INSERT ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.complete_ownership();
@@ -263,6 +283,8 @@ CREATE TABLE queengate.deleted_clusters (
     deleted_at timestamp with time zone NOT NULL DEFAULT now(),
     PRIMARY KEY (id)
 );
+CREATE INDEX deleted_clusters_slug ON queengate.deleted_clusters USING btree (slug);
+CREATE INDEX deleted_clusters_tenant ON queengate.deleted_clusters USING btree (tenant_id);
 
 CREATE TABLE queengate.deleted_keys (
     id uuid NOT NULL,
@@ -482,6 +504,7 @@ CREATE TABLE queengate.login_links (
     CHECK ((cluster_id IS NULL) = (role IS NULL) AND (cluster_id IS NULL) <> (user_id IS NULL)),
     CHECK (role = ANY (ARRAY['admin'::text, 'producer'::text, 'consumer'::text, 'viewer'::text]))
 );
+CREATE INDEX login_links_email ON queengate.login_links USING btree (email);
 CREATE INDEX login_links_issuer ON queengate.login_links USING btree (issued_by);
 CREATE INDEX login_links_user ON queengate.login_links USING btree (user_id);
 
@@ -585,6 +608,9 @@ CREATE TABLE queengate.moves (
     CHECK (state = ANY (ARRAY['queued'::text, 'copying'::text, 'activating'::text, 'cleaning'::text, 'aborting'::text, 'done'::text, 'failed'::text, 'cancelled'::text]))
 );
 CREATE INDEX moves_broker_tenant ON queengate.moves USING btree (broker_tenant, attempt);
+CREATE INDEX moves_source ON queengate.moves USING btree (source) WHERE (finished_at IS NULL);
+CREATE INDEX moves_state ON queengate.moves USING btree (state, created_at) WHERE (finished_at IS NULL);
+CREATE INDEX moves_target ON queengate.moves USING btree (target) WHERE (finished_at IS NULL);
 CREATE UNIQUE INDEX moves_unfinished ON queengate.moves USING btree (broker_tenant) WHERE (finished_at IS NULL);
 
 CREATE TABLE queengate.muted_findings (
@@ -652,6 +678,7 @@ CREATE TABLE queengate.outbox (
 );
 CREATE INDEX outbox_age ON queengate.outbox USING btree (created_at);
 CREATE INDEX outbox_pending ON queengate.outbox USING btree (created_at) WHERE (consumed_at IS NULL);
+CREATE INDEX outbox_tenant ON queengate.outbox USING btree (((payload ->> 'tenant_id'::text)));
 
 CREATE TABLE queengate.plan_history (
     id bigint NOT NULL GENERATED ALWAYS AS IDENTITY,
@@ -662,14 +689,16 @@ CREATE TABLE queengate.plan_history (
     price queengate.price,
     since timestamp with time zone NOT NULL,
     until timestamp with time zone,
+    price_change bigint,
     PRIMARY KEY (id),
     CHECK (until >= since)
 );
 CREATE INDEX plan_history_age ON queengate.plan_history USING btree (until) WHERE (until IS NOT NULL);
 CREATE INDEX plan_history_cluster ON queengate.plan_history USING btree (cluster_id, since, id);
 CREATE UNIQUE INDEX plan_history_current ON queengate.plan_history USING btree (cluster_id) WHERE (until IS NULL);
+CREATE INDEX plan_history_plan ON queengate.plan_history USING btree (plan, id) WHERE (until IS NULL);
 CREATE INDEX plan_history_tenant ON queengate.plan_history USING btree (tenant_id) WHERE (price IS NOT NULL);
-CREATE TRIGGER check_payment BEFORE INSERT ON queengate.plan_history FOR EACH ROW WHEN (new.price IS NOT NULL) EXECUTE FUNCTION queengate.check_new_charge();
+CREATE TRIGGER check_payment BEFORE INSERT ON queengate.plan_history FOR EACH ROW WHEN (new.price IS NOT NULL AND new.price_change IS NULL) EXECUTE FUNCTION queengate.check_new_charge();
 CREATE TRIGGER plan_event AFTER INSERT ON queengate.plan_history FOR EACH ROW EXECUTE FUNCTION queengate.raise_plan_event();
 
 CREATE TABLE queengate.plan_offers (
@@ -733,6 +762,18 @@ CREATE TABLE queengate.plans (
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.plans FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.plans FOR EACH ROW EXECUTE FUNCTION queengate.log_change('plan', 'code');
 
+CREATE TABLE queengate.price_changes (
+    id bigint NOT NULL GENERATED ALWAYS AS IDENTITY,
+    plan queengate.plan_code NOT NULL,
+    price queengate.price,
+    since timestamp with time zone NOT NULL,
+    last_history_id bigint NOT NULL,
+    actor text NOT NULL,
+    actor_id text,
+    applied_at timestamp with time zone,
+    PRIMARY KEY (id)
+);
+
 CREATE TABLE queengate.recovery_codes (
     user_id uuid NOT NULL,
     hash bytea NOT NULL,
@@ -771,6 +812,7 @@ CREATE TABLE queengate.revoked_tokens (
     CHECK (length(jti) >= 1 AND length(jti) <= 255)
 );
 CREATE INDEX revoked_tokens_expiry ON queengate.revoked_tokens USING btree (expires_at);
+CREATE INDEX revoked_tokens_issuer ON queengate.revoked_tokens USING btree (split_part(jti, ' '::text, 1));
 CREATE TRIGGER a_lock BEFORE INSERT OR UPDATE ON queengate.revoked_tokens FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER z_log AFTER INSERT OR UPDATE ON queengate.revoked_tokens FOR EACH ROW EXECUTE FUNCTION queengate.log_change('session', 'jti');
 
@@ -998,6 +1040,7 @@ CREATE TABLE queengate.usage_pending (
     history_id bigint
 );
 CREATE INDEX usage_pending_cluster ON queengate.usage_pending USING btree (cluster_id);
+CREATE INDEX usage_pending_unpriced ON queengate.usage_pending USING btree (cluster_id) WHERE (history_id < 0);
 
 CREATE TABLE queengate.usage_redrives (
     id uuid NOT NULL,
@@ -1044,6 +1087,7 @@ CREATE TABLE queengate.users (
     FOREIGN KEY (tenant_id) REFERENCES queengate.tenants(id),
     CHECK (length(password_hash) >= 20 AND length(password_hash) <= 200)
 );
+CREATE INDEX users_operators ON queengate.users USING btree (id) WHERE is_operator;
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, is_operator ON queengate.users FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER check_grant BEFORE UPDATE OF is_operator ON queengate.users FOR EACH ROW WHEN (new.is_operator AND NOT old.is_operator) EXECUTE FUNCTION queengate.check_grant();
 CREATE TRIGGER totp_requirement AFTER UPDATE OF totp_enabled, is_operator ON queengate.users FOR EACH ROW WHEN (old.totp_enabled OR old.is_operator) EXECUTE FUNCTION queengate.end_sessions_missing_totp();

@@ -98,6 +98,7 @@ type API struct {
 	activity    memo[wire.Activity]        // by window
 	maintenance memo[wire.CellMaintenance] // by cell
 	databases   memo[wire.CellDatabase]    // by cell
+	cellSizes   memo[int64]                // for placement
 	capacity    memo[capacityReport]
 	attention   memo[findings.Attention] // by cluster
 }
@@ -151,6 +152,7 @@ func (a *API) Run(ctx context.Context) error {
 			err = a.saveKeyUse(ctx)
 		case <-sweep:
 			err = a.sweep(ctx)
+			a.ReadyCells(ctx) // records their sizes for imports, which place clusters without a gateway
 		}
 		if err != nil && ctx.Err() == nil {
 			a.opts.Log.Warn("control database housekeeping failed; will retry", "err", err)

@@ -48,6 +48,9 @@ func getCost(c *call) (wire.TenantCost, error) {
 }
 
 func listPlanHistory(c *call) (wire.List[wire.PlanPeriod], error) {
+	if err := c.exec("", "SELECT queengate.reprice_cluster($1)", c.cluster); err != nil {
+		return wire.List[wire.PlanPeriod]{}, err
+	}
 	return list[wire.PlanPeriod](c, listing{
 		sql: `SELECT id, plan, price, since AS "from", until AS "to" FROM queengate.plan_history WHERE cluster_id = $1`, args: []any{c.cluster},
 		key: "id", desc: true,

@@ -99,7 +99,7 @@ func revokeIssuerTokens(c *call, in wire.TokenRevocation) (wire.OK, error) {
 
 func checkRevocationCount(c *call, issuer wire.Issuer) error {
 	count, err := value[int](c, "", `SELECT (SELECT count(*) FROM queengate.token_cutoffs WHERE issuer_id = $1)
-		+ (SELECT count(*) FROM queengate.revoked_tokens WHERE starts_with(jti, $1::text))`, issuer.ID)
+		+ (SELECT count(*) FROM queengate.revoked_tokens WHERE split_part(jti, ' ', 1) = $1::text)`, issuer.ID)
 	if count >= maxRevocations {
 		return wire.Errorf(wire.Conflict, "the issuer already has %d revocations; revoke all its tokens instead", count)
 	}

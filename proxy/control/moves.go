@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/controlplane/move"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -81,9 +83,13 @@ func startMove(c *call, in wire.MoveRequest) (started wire.Move, err error) {
 		return started, err
 	}
 	defer c.api.opts.Mover.Wake()
-	err = c.transact(func() error {
-		id, err := value[uuid.UUID](c, "cell", "SELECT queengate.start_move($1, $2, $3, $4, $5, $6)",
-			c.cluster, in.Cell, in.Force, cmp.Or(in.MaxBytesPerSec, move.DefaultBytesPerSec), maxPause(in).Milliseconds(), plan.Bytes)
+	defer func(pool querier) { c.db = pool }(c.db)
+	err = pg.Tx(c.ctx, c.api.opts.Pool, func(tx pgx.Tx) error { // not transact: queue_move takes the write lock after its checks
+		c.db = tx
+		actor, actorID := c.caller.actor()
+		id, err := value[uuid.UUID](c, "cell", "SELECT queengate.queue_move($1, $2, $3, $4, $5, $6) FROM queengate.act_as($7, $8)",
+			c.cluster, in.Cell, in.Force, cmp.Or(in.MaxBytesPerSec, move.DefaultBytesPerSec), maxPause(in).Milliseconds(), plan.Bytes,
+			actor, actorID.String())
 		if err == nil {
 			started, err = readMove(c, id)
 		}

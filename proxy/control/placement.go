@@ -1,15 +1,20 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
-// checkCells asks all active cells at once whether they are ready. It must run before the write lock is taken.
+// checkCells asks all active cells at once whether they are ready, and how full their disks are. It must run
+// before the write lock is taken.
 func checkCells(c *call) {
 	c.catchUp() // another gateway may just have added a cell
 	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
@@ -29,6 +34,32 @@ func checkCells(c *call) {
 		} else if cell.Status == "active" {
 			c.readyCells = append(c.readyCells, cell.Slug)
 		}
+	}
+	c.api.measureCells(c.ctx, c.readyCells)
+}
+
+// measureCells records the database size of those cells whose disk size is known. After a failure, placement uses the last one.
+func (a *API) measureCells(ctx context.Context, cells []string) {
+	ctx, cancel := context.WithTimeout(ctx, brokerTimeout)
+	defer cancel()
+	pool := pg.Wrap(a.opts.Pool)
+	var withDisk []string
+	err := pool.QueryRow(ctx, "SELECT ARRAY(SELECT slug::text FROM queengate.cells WHERE slug = ANY ($1::text[]) AND capacity_bytes IS NOT NULL)", cells).Scan(&withDisk)
+	var asking errgroup.Group
+	for _, cell := range withDisk {
+		asking.Go(func() error {
+			bytes, err := a.cellSizes.get(ctx, cell, brokerTimeout, func(ctx context.Context) (int64, error) {
+				db, err := a.opts.Gateway.Cells().Database(ctx, cell)
+				return db.Bytes, err
+			})
+			if err == nil {
+				_, err = pool.Exec(ctx, "SELECT queengate.record_cell_size($1, $2)", cell, bytes)
+			}
+			return err
+		})
+	}
+	if err = cmp.Or(err, asking.Wait()); err != nil {
+		a.opts.Log.Debug("cannot measure a cell's database; placement uses its last size", "err", err)
 	}
 }
 

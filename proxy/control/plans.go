@@ -23,7 +23,8 @@ func planRoutes() []route {
 // The limits are the numeric columns of a plan, which are also its only nullable ones.
 const selectPlans = `SELECT code, name, cell_class, active, features, modes, unbounded_retention, monthly_basis, created_at,
 		(SELECT jsonb_object_agg(key, value) FROM jsonb_each(to_jsonb(p)) WHERE jsonb_typeof(value) IN ('number', 'null')) AS limits,
-		(SELECT count(*) FROM queengate.clusters WHERE plan_code = p.code) AS clusters, o.price, coalesce(o.self_service, false) AS self_service
+		(SELECT coalesce(sum(clusters), 0) FROM queengate.cluster_counts WHERE plan_code = p.code) AS clusters,
+		o.price, coalesce(o.self_service, false) AS self_service
 	FROM queengate.plans p LEFT JOIN queengate.plan_offers o ON o.plan_code = p.code`
 
 func listPlans(c *call) (wire.List[wire.Plan], error) {

@@ -58,7 +58,7 @@ type route struct {
 	handler handler
 	// prepare does the slow part of a write, such as hashing, before the transaction takes the global write lock.
 	prepare func(*call) error
-	// callsCells marks a write whose handler waits for brokers. It runs without the write lock, which a hung cell would
+	// callsCells marks a write whose handler waits for brokers or does bulk work. It runs without the write lock, which it would
 	// keep from all other writes, and calls transact for its own statements.
 	callsCells bool
 	// readOnly marks a POST that changes nothing, and so runs without the write lock.

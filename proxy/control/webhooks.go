@@ -36,6 +36,9 @@ func webhookRoutes() []route {
 		routes[i].keyScope = "webhooks"
 		// The operator's webhooks also report operator keys, so they need every scope.
 		rt.admin, rt.console, rt.scope = rt.console, "", scopeAll
+		if rt.method == "DELETE" {
+			rt.callsCells, rt.handler = true, noBody(deleteOperatorWebhook)
+		}
 		routes = append(routes, rt)
 	}
 	return routes
@@ -137,6 +140,21 @@ func deleteWebhook(c *call) (wire.OK, error) {
 		return wire.OK{}, err
 	}
 	return c.act("SELECT queengate.delete_webhook($1)", w.ID)
+}
+
+// deleteOperatorWebhook deletes the deliveries before it takes the write lock, because they cover all clusters.
+func deleteOperatorWebhook(c *call) (out wire.OK, _ error) {
+	w, err := getWebhook(c)
+	for more := true; more && err == nil; {
+		more, err = value[bool](c, "", "SELECT queengate.delete_webhook_deliveries($1)", w.ID)
+	}
+	if err == nil {
+		err = c.transact(func() (err error) {
+			out, err = deleteWebhook(c)
+			return err
+		})
+	}
+	return out, err
 }
 
 func rotateWebhook(c *call) (wire.Webhook, error) {

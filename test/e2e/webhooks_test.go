@@ -5,6 +5,15 @@ import (
 	"testing"
 )
 
+func TestAnOperatorsWebhookIsDeletedWithItsDeliveries(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	id := op.want(201, "POST /webhooks", m{"url": "https://hooks.invalid/", "active": false}).text("id")
+	op.exec(t, "INSERT INTO queengate.webhook_deliveries (webhook_id, type, data) SELECT $1::uuid, 'webhook.test', '{}' FROM generate_series(0, 10000)", id)
+	op.want(200, "DELETE /webhooks/"+id, nil)
+	op.want(404, "DELETE /webhooks/"+id, nil)
+}
+
 func TestWebhookInputIsValidated(t *testing.T) {
 	t.Parallel()
 	op := shared(t).asOperator(t)

@@ -46,6 +46,9 @@ type outlook struct {
 }
 
 func loadOutlook(ctx context.Context, db DB, tenant uuid.UUID) (o outlook, _ error) {
+	if err := repriceTenant(ctx, db, tenant); err != nil {
+		return o, err
+	}
 	months, err := query[month](ctx, db, sqlCurrentMonth, tenant)
 	if len(months) == 0 {
 		return o, cmp.Or[error](err, wire.Errorf(wire.NotFound, "tenant not found"))

@@ -1,6 +1,6 @@
 // Package billing turns usage and plan history into costs, forecasts and monthly statements (docs/operations/billing.md).
 //
-// It reads the control database and its clock. The only write is one call of close_billing_month, so a crash leaves a month
+// It reads the control database and its clock. A month's only write is one call of close_billing_month, so a crash leaves a month
 // either closed or untouched, and any number of gateways may try at once.
 package billing
 

@@ -167,7 +167,7 @@ DECLARE
     v_old queengate.plans;
 BEGIN
     PERFORM queengate.lock_changes();
-    IF EXISTS (SELECT FROM queengate.clusters WHERE plan_code = p_code) THEN
+    IF EXISTS (SELECT FROM queengate.cluster_counts WHERE plan_code = p_code) THEN
         RAISE EXCEPTION 'plan % is in use: move its clusters to another plan, or make it inactive', p_code
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
@@ -186,7 +186,7 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     PERFORM queengate.lock_changes();
-    IF EXISTS (SELECT FROM queengate.clusters WHERE cell = p_slug) THEN
+    IF EXISTS (SELECT FROM queengate.cluster_counts WHERE cell = p_slug) THEN
         RAISE EXCEPTION 'cell % still holds clusters', p_slug USING ERRCODE = 'object_not_in_prerequisite_state';
     ELSIF EXISTS (SELECT FROM queengate.moves WHERE finished_at IS NULL AND p_slug IN (source, target)) THEN
         RAISE EXCEPTION 'a move, export or import of cell % has not finished yet', p_slug USING ERRCODE = 'object_not_in_prerequisite_state';

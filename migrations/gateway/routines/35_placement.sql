@@ -2,14 +2,28 @@
 
 -- cell_load sums the message rates of each cell's clusters. A cluster without a message limit counts as 1,000 per second.
 CREATE OR REPLACE VIEW queengate.cell_load AS
-    SELECT c.cell, count(*) AS clusters, sum(coalesce(
+    SELECT c.cell, sum(c.clusters)::bigint AS clusters, sum(c.clusters * coalesce(
         CASE WHEN c.overrides ? 'max_msgs_per_sec' THEN (c.overrides ->> 'max_msgs_per_sec')::float8 ELSE p.max_msgs_per_sec END,
         1000)) AS committed_msgs_per_sec
-    FROM queengate.clusters c JOIN queengate.plans p ON p.code = c.plan_code
+    FROM queengate.cluster_counts c JOIN queengate.plans p ON p.code = c.plan_code
     GROUP BY c.cell;
 
+-- cells_low_on_disk has the cells whose database filled over 80% of its disk when it was last measured. The alert has the same threshold.
+CREATE OR REPLACE VIEW queengate.cells_low_on_disk AS
+    SELECT s.cell, ceil(100.0 * s.bytes / c.capacity_bytes) AS percent
+    FROM queengate.cell_sizes s JOIN queengate.cells c ON c.slug = s.cell WHERE s.bytes > 0.8 * c.capacity_bytes;
+REVOKE ALL ON queengate.cells_low_on_disk FROM PUBLIC;
+
+CREATE OR REPLACE FUNCTION queengate.record_cell_size(p_cell text, p_bytes bigint) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    INSERT INTO queengate.cell_sizes SELECT p_cell, p_bytes WHERE NOT EXISTS (SELECT FROM queengate.cell_sizes WHERE cell = p_cell AND bytes = p_bytes)
+    ON CONFLICT (cell) DO UPDATE SET bytes = excluded.bytes
+$$;
+
 -- least_loaded_ready_cell returns the active cell of a plan's class that has committed the smallest share of its capacity,
--- among those in p_ready. It returns NULL if the class has active cells but none of them is ready.
+-- among those in p_ready. Cells that are low on disk come last. It returns NULL if the class has active cells but none of them is ready.
 CREATE OR REPLACE FUNCTION queengate.least_loaded_ready_cell(p_plan text, p_ready text[]) RETURNS text
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -25,8 +39,9 @@ BEGIN
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
     RETURN (SELECT c.slug FROM queengate.cells c LEFT JOIN queengate.cell_load l ON l.cell = c.slug
+        LEFT JOIN queengate.cells_low_on_disk d ON d.cell = c.slug
         WHERE c.status = 'active' AND c.class = v_class AND c.slug = ANY (p_ready)
-        ORDER BY l.committed_msgs_per_sec / c.capacity_msgs_per_sec NULLS FIRST, l.clusters, c.slug LIMIT 1);
+        ORDER BY d.percent NULLS FIRST, l.committed_msgs_per_sec / c.capacity_msgs_per_sec NULLS FIRST, l.clusters, c.slug LIMIT 1);
 END
 $$;
 

@@ -11,20 +11,23 @@ CREATE OR REPLACE VIEW queengate.cell_capacity AS
                 THEN format('store %s%% of the size of its disk', ceil(100.0 * s.committed_bytes / c.capacity_bytes)) END), '')
             || '; add a cell or raise the capacity' AS warning
     FROM queengate.cells c LEFT JOIN queengate.cell_load l ON l.cell = c.slug, LATERAL (
-        SELECT least(coalesce(sum(bytes), 0), 9e18)::bigint AS committed_bytes, count(*) - count(bytes) AS unlimited_storage_clusters
-        FROM (SELECT CASE WHEN k.overrides ? 'max_retained_bytes' THEN (k.overrides ->> 'max_retained_bytes')::numeric ELSE p.max_retained_bytes END
-            FROM queengate.clusters k JOIN queengate.plans p ON p.code = k.plan_code WHERE k.cell = c.slug) sold (bytes)) s;
+        SELECT least(coalesce(sum(clusters * bytes), 0), 9e18)::bigint AS committed_bytes,
+            coalesce(sum(clusters) FILTER (WHERE bytes IS NULL), 0)::bigint AS unlimited_storage_clusters
+        FROM (SELECT k.clusters, CASE WHEN k.overrides ? 'max_retained_bytes' THEN (k.overrides ->> 'max_retained_bytes')::numeric ELSE p.max_retained_bytes END
+            FROM queengate.cluster_counts k JOIN queengate.plans p ON p.code = k.plan_code WHERE k.cell = c.slug) sold (clusters, bytes)) s;
 REVOKE ALL ON queengate.cell_capacity FROM PUBLIC;
 
--- warn_if_oversold returns the warning of a new cluster's cell, or ''. It also records it in an audit entry, which has no
--- tenant so that only operators see it.
+-- warn_if_oversold returns a warning if a new cluster's cell is oversold or low on disk, or ''. It also records it in an audit
+-- entry, which has no tenant so that only operators see it.
 CREATE OR REPLACE FUNCTION queengate.warn_if_oversold(p_cluster uuid) RETURNS text
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
     v_cluster queengate.clusters := queengate.cluster(p_cluster);
-    v_warning text := (SELECT warning FROM queengate.cell_capacity WHERE slug = v_cluster.cell);
+    v_warning text := nullif(concat_ws('. Also, ', (SELECT warning FROM queengate.cell_capacity WHERE slug = v_cluster.cell),
+        (SELECT format('the database of cell %s fills %s%% of its disk; add a cell or enlarge the disk', cell, percent)
+            FROM queengate.cells_low_on_disk WHERE cell = v_cluster.cell)), '');
 BEGIN
     PERFORM queengate.record_operation(NULL, NULL, 'system', NULL, 'cell_oversold', v_cluster.cell,
         jsonb_build_object('cluster', v_cluster.slug, 'warning', v_warning)) WHERE v_warning IS NOT NULL;

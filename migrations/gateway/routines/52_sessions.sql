@@ -257,14 +257,16 @@ AS $$
         ON CONFLICT (public_key) DO UPDATE SET expires_at = EXCLUDED.expires_at
 $$;
 
+-- sweep_logins reads all sessions, so it runs without the write lock. It skips locked rows, and so cannot deadlock with a writer.
 CREATE OR REPLACE FUNCTION queengate.sweep_logins() RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+    v_ended uuid[] := ARRAY(SELECT id FROM queengate.sessions EXCEPT SELECT id FROM queengate.open_sessions);
 BEGIN
-    PERFORM queengate.lock_changes();
-    DELETE FROM queengate.sessions s WHERE NOT EXISTS (SELECT FROM queengate.open_sessions l WHERE l.id = s.id);
-    DELETE FROM queengate.login_links WHERE expires_at < now();
+    DELETE FROM queengate.sessions WHERE id IN (SELECT id FROM queengate.sessions WHERE id = ANY (v_ended) FOR UPDATE SKIP LOCKED);
+    DELETE FROM queengate.login_links WHERE id IN (SELECT id FROM queengate.login_links WHERE expires_at < now() FOR UPDATE SKIP LOCKED);
     DELETE FROM queengate.session_keys WHERE expires_at < now();
     DELETE FROM queengate.login_attempts
         WHERE key IN (SELECT key FROM queengate.login_attempts WHERE expires_at < now() FOR UPDATE SKIP LOCKED);

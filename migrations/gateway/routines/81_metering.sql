@@ -38,7 +38,8 @@ END
 $$;
 
 -- record_usage is the part of add_usage that follows the check for a repeat. A record gets the last price that its cluster
--- has had in that minute. So after a change, only usage that was not yet saved gets the new price.
+-- has had in that minute. So after a change, only usage that was not yet saved gets the new price. If that price has yet to reach the
+-- cluster's history, history_id is the negated id of the price change until reprice_cluster replaces it.
 -- Empty polls, and storage samples that raise no maximum, go to usage_idle. Only recent ones do, because a minute report costs
 -- more the longer the time that this table spans.
 CREATE OR REPLACE FUNCTION queengate.record_usage(p_gateway text, p_records json) RETURNS void
@@ -57,7 +58,12 @@ BEGIN
             date_trunc('hour', r.minute, t.time_zone) AT TIME ZONE 'UTC',
             date_trunc('day', r.minute AT TIME ZONE t.time_zone),
             coalesce(r.month, date_trunc('month', r.minute AT TIME ZONE t.time_zone))] AS starts,
-            (SELECT CASE WHEN h.price IS NOT NULL THEN h.id END FROM queengate.plan_history h
+            (SELECT nullif(coalesce(
+                    (SELECT CASE WHEN p.price IS NULL THEN 0 ELSE -p.id END FROM queengate.price_changes p
+                        WHERE EXISTS (SELECT FROM queengate.price_changes) AND h.until IS NULL AND p.plan = h.plan AND h.id <= p.last_history_id
+                            AND p.since < r.minute + interval '1 minute' ORDER BY p.id DESC LIMIT 1),
+                    CASE WHEN h.price IS NOT NULL THEN h.id END), 0)
+                FROM queengate.plan_history h
                 WHERE h.cluster_id = r.cluster AND h.since < r.minute + interval '1 minute' ORDER BY h.since DESC, h.id DESC LIMIT 1) AS history
         FROM json_to_recordset(p_records) AS r (cluster uuid, key uuid, op text, minute timestamptz, month date, n bigint[])
         JOIN queengate.billed_clusters c ON c.id = r.cluster JOIN queengate.billed_tenants t ON t.id = c.tenant_id
@@ -113,7 +119,9 @@ DECLARE
 BEGIN
     PERFORM pg_advisory_xact_lock('queengate.usage'::regclass::oid::bigint);
     SELECT array_agg(r.ctid), array_agg(r.cluster_id ORDER BY r.cluster_id) INTO v_rows, v_clusters
-    FROM (SELECT r.ctid, r.cluster_id FROM queengate.usage_pending r WHERE r.cluster_id >= p_from ORDER BY r.cluster_id LIMIT p_limit) r;
+    FROM (SELECT r.ctid, r.cluster_id FROM queengate.usage_pending r WHERE r.cluster_id >= p_from
+        AND (r.history_id < 0) IS NOT TRUE -- see record_usage
+        ORDER BY r.cluster_id LIMIT p_limit) r;
 
     -- A minute has a dozen rows per key and operation. They are summed first, and not once for each period.
     WITH deleted AS (DELETE FROM queengate.usage_pending WHERE ctid = ANY (v_rows) RETURNING *), moved AS (

@@ -16,7 +16,7 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     PERFORM queengate.lock_changes();
-    IF (SELECT count(*) FROM queengate.webhooks WHERE cluster_id IS NOT DISTINCT FROM p_cluster) >= 10 THEN
+    IF (SELECT count(*) FROM queengate.webhooks WHERE cluster_id = p_cluster OR cluster_id IS NULL AND p_cluster IS NULL) >= 10 THEN
         RAISE EXCEPTION 'the limit of 10 webhooks is reached: delete one first' USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
     INSERT INTO queengate.webhooks (id, cluster_id, url, events, active, secret)
@@ -50,6 +50,17 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT queengate.audit_webhook(p_id, 'webhook_deleted');
     DELETE FROM queengate.webhooks WHERE id = p_id;
+$$;
+
+-- delete_webhook_deliveries deletes some deliveries of a webhook that is about to be deleted, and reports whether more may be left.
+CREATE OR REPLACE FUNCTION queengate.delete_webhook_deliveries(p_id uuid) RETURNS boolean
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    WITH gone AS (
+        DELETE FROM queengate.webhook_deliveries WHERE id = ANY (ARRAY(
+            SELECT id FROM queengate.webhook_deliveries WHERE webhook_id = p_id LIMIT 10000 FOR UPDATE SKIP LOCKED)) RETURNING 1)
+    SELECT count(*) = 10000 FROM gone
 $$;
 
 -- test_webhook queues a test event and returns the id of its delivery.

@@ -21,13 +21,18 @@ BEGIN
         'plan', NEW.plan, 'previous_plan', v_old.plan);
     v_prices := jsonb_build_object('price', NEW.price, 'previous_price', v_old.price);
     PERFORM queengate.queue_deliveries(NEW.cluster_id, 'cluster.plan_changed', v_event,
-        v_event || v_prices || jsonb_build_object('external_id', v_tenant.external_id), NULL);
+        v_event || v_prices || jsonb_build_object('external_id', v_tenant.external_id), NULL)
+    FROM queengate.clusters WHERE id = NEW.cluster_id; -- a cluster gets its pending prices even as it is deleted
     IF v_old.plan IS NOT NULL THEN
         PERFORM queengate.queue_billing_mail(NEW.tenant_id, 'cluster.plan_changed', v_event || v_prices);
     END IF;
     IF v_old.plan = NEW.plan THEN -- a change of plan has its own entry
-        PERFORM queengate.audit(NEW.tenant_id, NULL, 'price_changed', NEW.cluster,
-            jsonb_build_object('plan', NEW.plan, 'from', coalesce(v_old.price::jsonb, '{}'), 'to', coalesce(NEW.price::jsonb, '{}')));
+        v_prices := jsonb_build_object('plan', NEW.plan, 'from', coalesce(v_old.price::jsonb, '{}'), 'to', coalesce(NEW.price::jsonb, '{}'));
+        INSERT INTO queengate.operations (tenant_id, actor, actor_id, action, target, meta)
+        SELECT NEW.tenant_id, actor, actor_id, 'price_changed', NEW.cluster, v_prices FROM queengate.price_changes WHERE id = NEW.price_change;
+        IF NOT FOUND THEN -- a deletion was undone
+            PERFORM queengate.audit(NEW.tenant_id, NULL, 'price_changed', NEW.cluster, v_prices);
+        END IF;
     END IF;
     RETURN NULL;
 END
@@ -44,6 +49,7 @@ AS $$
 DECLARE
     v_closing boolean := NEW.status = 'deleting' OR NEW.delete_at IS NOT NULL;
 BEGIN
+    PERFORM queengate.reprice_cluster(id) FROM queengate.clusters WHERE tenant_id = NEW.id; -- which may open the billing account
     DELETE FROM queengate.final_recipients WHERE tenant_id = NEW.id
         AND (NOT v_closing OR email IN (SELECT u.email FROM queengate.users u WHERE u.tenant_id = NEW.id));
     INSERT INTO queengate.final_recipients (tenant_id, email)

@@ -56,8 +56,12 @@ LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    v_now timestamptz := queengate.billing_clock();
+    v_now     timestamptz := queengate.billing_clock();
+    v_charged uuid[];
 BEGIN
+    IF EXISTS (SELECT FROM queengate.price_changes) THEN
+        PERFORM queengate.reprice_cluster(id) FROM unnest(p_clusters) id;
+    END IF;
     UPDATE queengate.plan_history h SET until = greatest(v_now, h.since)
     WHERE h.cluster_id = ANY (p_clusters) AND h.until IS NULL AND NOT EXISTS (
         SELECT FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id LEFT JOIN queengate.plan_offers o USING (plan_code)
@@ -73,10 +77,8 @@ BEGIN
             AND NOT EXISTS (SELECT FROM queengate.plan_history WHERE cluster_id = c.id AND until IS NULL)
         RETURNING tenant_id, price
     )
-    INSERT INTO queengate.billing_accounts
-    SELECT t.id, date_trunc('month', v_now AT TIME ZONE t.time_zone), date_trunc('month', v_now, t.time_zone)
-    FROM added a JOIN queengate.tenants t ON t.id = a.tenant_id WHERE a.price IS NOT NULL
-    ON CONFLICT DO NOTHING;
+    SELECT array_agg(tenant_id) INTO v_charged FROM added WHERE price IS NOT NULL;
+    PERFORM queengate.open_billing_account(id, v_now) FROM unnest(v_charged) id;
 END
 $$;
 
@@ -89,7 +91,8 @@ BEGIN
     CASE TG_TABLE_NAME
         WHEN 'clusters' THEN PERFORM queengate.record_plan_history(ARRAY[coalesce(NEW.id, OLD.id)]);
         WHEN 'tenants' THEN PERFORM queengate.record_plan_history(ARRAY(SELECT id FROM queengate.clusters WHERE tenant_id = NEW.id));
-        ELSE PERFORM queengate.record_plan_history(ARRAY(SELECT id FROM queengate.clusters WHERE plan_code IN (OLD.plan_code, NEW.plan_code)));
+        ELSE PERFORM queengate.begin_price_change(plan, CASE plan WHEN OLD.plan_code THEN OLD.price END, CASE plan WHEN NEW.plan_code THEN NEW.price END)
+            FROM (SELECT OLD.plan_code UNION SELECT NEW.plan_code) p (plan);
     END CASE;
     RETURN NULL;
 END
@@ -104,7 +107,8 @@ CREATE OR REPLACE TRIGGER plan_history AFTER INSERT OR UPDATE OR DELETE ON queen
     FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
 
 -- Clusters that are older than the triggers get their first row.
-SELECT queengate.record_plan_history(ARRAY(SELECT id FROM queengate.clusters));
+SELECT queengate.record_plan_history(ARRAY(
+    SELECT id FROM queengate.clusters c WHERE NOT EXISTS (SELECT FROM queengate.plan_history WHERE cluster_id = c.id)));
 
 -- close_billing_month issues a month's statements, given as [{currency, total, lines}], and opens the next month at p_until.
 -- It does nothing if another gateway has closed the month. Locks: the account, then as raise_event.
@@ -121,6 +125,8 @@ BEGIN
     SELECT since INTO v_since FROM queengate.billing_accounts WHERE tenant_id = p_tenant AND month = to_date(p_month, 'YYYY-MM') FOR UPDATE;
     IF NOT FOUND THEN
         RETURN;
+    ELSIF EXISTS (SELECT FROM queengate.price_changes WHERE since < p_until) THEN
+        RAISE EXCEPTION 'a price change of % is still being applied', p_month USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
     UPDATE queengate.billing_accounts SET month = month + interval '1 month', since = p_until WHERE tenant_id = p_tenant;
     FOR v_statement IN

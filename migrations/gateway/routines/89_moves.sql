@@ -34,9 +34,15 @@ BEGIN
     IF NOT FOUND AND p_cell IS NOT NULL THEN
         RAISE EXCEPTION 'unknown cell %', p_cell USING ERRCODE = 'no_data_found', COLUMN = 'cell';
     END IF;
-    -- An empty cell takes any one cluster, so its load stays NULL.
-    SELECT sum(queengate.cluster_rate(c.id)) + queengate.cluster_rate(p_cluster) INTO v_load FROM queengate.clusters c
-    WHERE c.cell = p_cell OR c.id IN (SELECT cluster_id FROM queengate.moves WHERE target = p_cell AND state IN ('queued', 'copying'));
+    IF p_cell IS NOT NULL AND p_force IS NOT TRUE THEN
+        -- An empty cell takes any one cluster, so its load stays NULL. Clusters with equal limits share one call of cluster_rate.
+        SELECT sum(rate) + queengate.cluster_rate(p_cluster) INTO v_load FROM (
+            SELECT committed_msgs_per_sec FROM queengate.cell_load WHERE cell = p_cell
+            UNION ALL
+            SELECT count(*) * queengate.cluster_rate((array_agg(c.id))[1]) FROM queengate.moves m JOIN queengate.clusters c ON c.id = m.cluster_id
+            WHERE m.target = p_cell AND m.finished_at IS NULL AND m.state IN ('queued', 'copying') AND c.cell <> p_cell
+            GROUP BY c.plan_code, c.overrides -> 'max_msgs_per_sec') load (rate);
+    END IF;
     v_cause := CASE
         WHEN 'deleting' IN (v_cluster.status, (SELECT status FROM queengate.tenants WHERE id = v_cluster.tenant_id))
             THEN format('cluster %s is being deleted', v_cluster.slug)
@@ -91,6 +97,20 @@ BEGIN
     FROM queengate.clusters WHERE id = p_cluster RETURNING * INTO v_move;
     PERFORM queengate.audit_move(v_move, 'started');
     RETURN v_move.id;
+END
+$$;
+
+-- queue_move is start_move for a caller that does not hold the write lock. The check of the capacity reads all moves to the cell,
+-- so it runs before that lock is taken. Callers take turns, so that they cannot all get the same spare capacity.
+CREATE OR REPLACE FUNCTION queengate.queue_move(
+    p_cluster uuid, p_cell text, p_force boolean, p_bytes_per_sec bigint, p_pause_ms integer, p_bytes bigint) RETURNS uuid
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM pg_advisory_xact_lock('queengate.cells'::regclass::oid::bigint);
+    PERFORM queengate.check_move(p_cluster, p_cell, p_force);
+    RETURN queengate.start_move(p_cluster, p_cell, true, p_bytes_per_sec, p_pause_ms, p_bytes);
 END
 $$;
 
@@ -212,21 +232,31 @@ $$;
 
 -- claim_move leases a job that nobody runs, and returns its id. A command names its own job; gateways pass NULL and get
 -- the oldest. They leave a queued move waiting while two others copy from or to one of its cells.
+-- Locks: one that only gateways' claims take, then the job's row. No other routine makes a queued move copy.
 CREATE OR REPLACE FUNCTION queengate.claim_move(p_holder uuid, p_lease interval, p_id uuid) RETURNS uuid
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off -- a drain fills the table faster than its statistics follow
+SET jit = off
 AS $$
 DECLARE
     v_move queengate.moves;
 BEGIN
-    IF NOT EXISTS (SELECT FROM queengate.moves WHERE finished_at IS NULL AND lease_until < clock_timestamp()) THEN
-        RETURN NULL;
+    IF p_id IS NOT NULL THEN
+        SELECT * INTO v_move FROM queengate.moves WHERE id = p_id AND finished_at IS NULL AND lease_until < clock_timestamp() FOR UPDATE;
+    ELSE
+        PERFORM pg_advisory_xact_lock('queengate.moves'::regclass::oid::bigint);
+        SELECT * INTO v_move FROM queengate.moves
+        WHERE finished_at IS NULL AND state IN ('copying', 'activating', 'cleaning', 'aborting') AND lease_until < clock_timestamp()
+        ORDER BY created_at LIMIT 1 FOR UPDATE;
+        IF NOT FOUND THEN
+            WITH copying AS MATERIALIZED (SELECT source, target FROM queengate.moves WHERE finished_at IS NULL AND state = 'copying')
+            SELECT * INTO v_move FROM queengate.moves m WHERE m.finished_at IS NULL AND m.state = 'queued' AND m.kind = 'move'
+                AND m.lease_until < clock_timestamp()
+                AND (SELECT count(*) < 2 FROM copying o WHERE o.source IN (m.source, m.target) OR o.target IN (m.source, m.target))
+            ORDER BY m.created_at LIMIT 1 FOR UPDATE;
+        END IF;
     END IF;
-    PERFORM queengate.lock_changes();
-    SELECT * INTO v_move FROM queengate.moves m
-    WHERE m.finished_at IS NULL AND m.lease_until < clock_timestamp() AND coalesce(m.id = p_id, m.state <> 'queued' OR m.kind = 'move' AND (
-        SELECT count(*) < 2 FROM queengate.moves o WHERE o.finished_at IS NULL AND o.state = 'copying' AND ARRAY[o.source, o.target] && ARRAY[m.source, m.target]))
-    ORDER BY m.state = 'queued', m.created_at LIMIT 1 FOR UPDATE;
     UPDATE queengate.moves SET holder = p_holder, lease_until = clock_timestamp() + p_lease WHERE id = v_move.id;
     IF v_move.state IN ('queued', 'copying') THEN
         PERFORM queengate.restart_move(v_move, 'the process that ran the job stopped');

@@ -32,8 +32,21 @@ BEGIN
 END
 $$;
 
--- Every charge needs a row of plan_history, so this trigger covers each way to start one. Only a new price for a plan that the
--- cluster already pays for passes unchecked.
+-- check_first_price is check_payment for all tenants of a plan that was free.
+CREATE OR REPLACE FUNCTION queengate.check_first_price(p_plan text) RETURNS void
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    IF current_setting('queengate.require_payment', true) = 'true' THEN
+        PERFORM queengate.check_payment(t.id, p_plan) FROM queengate.plan_history h JOIN queengate.tenants t ON t.id = h.tenant_id
+        WHERE h.plan = p_plan AND h.until IS NULL AND t.external_id IS NULL;
+    END IF;
+END
+$$;
+
+-- Every charge needs a row of plan_history, so this trigger covers each other way to start one. Only a new price for a plan that
+-- the cluster already pays for passes unchecked.
 CREATE OR REPLACE FUNCTION queengate.check_new_charge() RETURNS trigger
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -46,5 +59,5 @@ BEGIN
 END
 $$;
 CREATE OR REPLACE TRIGGER check_payment BEFORE INSERT ON queengate.plan_history
-    FOR EACH ROW WHEN (NEW.price IS NOT NULL) EXECUTE FUNCTION queengate.check_new_charge();
+    FOR EACH ROW WHEN (NEW.price IS NOT NULL AND NEW.price_change IS NULL) EXECUTE FUNCTION queengate.check_new_charge();
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

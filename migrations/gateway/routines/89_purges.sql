@@ -1,6 +1,6 @@
 -- The expiry of long-lived records, and the delay of the purges: docs/operations/capacity.md.
 
--- sweep_records deletes at most 10,000 expired rows of each table. Every gateway calls it every ten minutes.
+-- sweep_records deletes at most 10,000 expired rows of each table, and 500 keys. Every gateway calls it every ten minutes.
 CREATE OR REPLACE FUNCTION queengate.sweep_records() RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -10,12 +10,8 @@ AS $$
 DECLARE
     c_step   CONSTANT integer := 10000;
     c_before CONSTANT timestamptz := now() - interval '7 years'; -- as long as monthly usage is kept
-    v_keys   uuid[] := ARRAY(SELECT id FROM queengate.api_keys WHERE least(revoked_at, expires_at) < c_before LIMIT c_step);
+    v_keys   uuid[] := ARRAY(SELECT id FROM queengate.api_keys WHERE least(revoked_at, expires_at) < c_before LIMIT 500);
 BEGIN
-    IF v_keys <> '{}' THEN -- even an empty deletion would take lock_changes()
-        DELETE FROM queengate.api_keys WHERE id = ANY (v_keys);
-        DELETE FROM queengate.deleted_keys WHERE id = ANY (v_keys);
-    END IF;
     DELETE FROM queengate.outbox WHERE id = ANY (ARRAY(
         SELECT id FROM queengate.outbox WHERE created_at < now() - interval '1 year' LIMIT c_step FOR UPDATE SKIP LOCKED));
     DELETE FROM queengate.login_failures WHERE id = ANY (ARRAY(
@@ -40,6 +36,11 @@ BEGIN
         SELECT ctid FROM queengate.usage_months WHERE month < c_before LIMIT c_step FOR UPDATE SKIP LOCKED));
     DELETE FROM queengate.usage_warnings WHERE ctid = ANY (ARRAY(
         SELECT ctid FROM queengate.usage_warnings WHERE month < c_before LIMIT c_step FOR UPDATE SKIP LOCKED));
+    -- Keys come last, because deleting them takes lock_changes(). Waiting for it with the rows above locked could deadlock.
+    IF v_keys <> '{}' AND pg_try_advisory_xact_lock(778120011) THEN
+        DELETE FROM queengate.api_keys WHERE id = ANY (v_keys);
+        DELETE FROM queengate.deleted_keys WHERE id = ANY (v_keys);
+    END IF;
 END
 $$;
 

@@ -140,7 +140,7 @@ BEGIN
 END
 $$;
 
--- start_due_deletions hands deletions whose time has come to the wipe, at most 100 of each kind. Every gateway calls it every ten
+-- start_due_deletions hands deletions whose time has come to the wipe, at most 20 of each kind. Every gateway calls it every ten
 -- seconds. A deletion that is more than an hour late is postponed by a day instead: after an outage, a restore or a jump of the
 -- clock, the owner may have been unable to undo it, or the undo may have been lost. So is that of a tenant with operator accounts.
 CREATE OR REPLACE FUNCTION queengate.start_due_deletions() RETURNS void
@@ -153,13 +153,16 @@ BEGIN
     PERFORM queengate.postpone_after_epochs();
     IF NOT EXISTS (SELECT FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting')
         AND NOT EXISTS (SELECT FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting') THEN
-        RETURN; -- the usual case, which locks nothing
+        -- For gateways up to 0.7.0, which do not apply price changes themselves.
+        PERFORM queengate.apply_price_changes() WHERE pg_try_advisory_xact_lock('queengate.price_changes'::regclass::oid::bigint);
+        RETURN;
     END IF;
+    PERFORM pg_advisory_xact_lock('queengate.wipes'::regclass::oid::bigint); -- so that a writer waits for only one gateway's batch
     PERFORM queengate.lock_changes();
     FOR v_due IN
-        (SELECT id AS tenant, NULL::uuid AS cluster, slug, delete_at FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting' LIMIT 100)
+        (SELECT id AS tenant, NULL::uuid AS cluster, slug, delete_at FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting' LIMIT 20)
         UNION ALL
-        (SELECT tenant_id, id, slug, delete_at FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting' LIMIT 100)
+        (SELECT tenant_id, id, slug, delete_at FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting' LIMIT 20)
     LOOP
         IF v_due.delete_at < now() - interval '1 hour'
             OR v_due.cluster IS NULL AND EXISTS (SELECT FROM queengate.users WHERE tenant_id = v_due.tenant AND is_operator) THEN
