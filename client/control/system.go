@@ -28,6 +28,11 @@ func (c *Client) UpdateCell(ctx context.Context, cell string, in wire.CellPatch)
 	return call[wire.Cell](ctx, c, http.MethodPatch, path("cells", cell), in)
 }
 
+// CellDatabase returns the size of a cell's database, which the gateway reads from one of its brokers.
+func (c *Client) CellDatabase(ctx context.Context, cell string) (wire.CellDatabase, error) {
+	return call[wire.CellDatabase](ctx, c, http.MethodGet, path("cells", cell, "database"), nil)
+}
+
 // DeleteCell deletes a cell that has no clusters.
 func (c *Client) DeleteCell(ctx context.Context, cell string) error {
 	return c.act(ctx, http.MethodDelete, path("cells", cell))

@@ -56,3 +56,35 @@ func TestMoveAndDrain(t *testing.T) {
 	}
 	c.prints("spare", "cells", "list", "--status", "draining")
 }
+
+// Not parallel, because other tests expect one cell.
+func TestPlacementAndForcedDrainsChooseSuitableCells(t *testing.T) {
+	for _, slug := range []string{"leaving", "idle"} {
+		defer operatorCLI(t).addCell(slug)()
+	}
+	c := newCLI(t, "--cell", "leaving")
+	defer c.ok("cells", "drain", "leaving", "--to", "local", "--force", "--yes", "--wait")
+	newCLI(t) // so that local has more load than idle
+	wantDrain := func(target, warning string, flags ...string) {
+		t.Helper()
+		stdout, stderr, status := c.run(append([]string{"cells", "drain", "leaving", "--force", "--dry-run"}, flags...)...)
+		if status != 0 || !contains(stdout, "leaving "+target) || !contains(stderr, warning) || warning == "" && contains(stderr, "Warning") {
+			t.Errorf("want the target %s and the warning %q, got status %d\n%s\n%s", target, warning, status, stdout, stderr)
+		}
+	}
+	wantDrain("local", "")
+	wantDrain("idle", "cell idle is dedicated, but gets 1 cluster of another class", "--to", "idle")
+	c.ok("cells", "update", "idle", "--class", "shared", "--disk", "1000GiB")
+	wantDrain("idle", "")
+	c.ok("cells", "update", "idle", "--disk", "1MiB")
+	wantDrain("local", "")
+	wantDrain("idle", "cell idle will fill about", "--to", "idle")
+
+	c.ok("cells", "update", "leaving", "--disk", "1MiB")
+	if got := decode[wire.Cluster](c, "clusters", "create", c.cluster+"-placed", "--tenant", c.cluster); got.Cell != "local" {
+		t.Errorf("a new cluster went to the full cell %s", got.Cell)
+	}
+	if got := decode[wire.Cluster](c, "clusters", "create", c.cluster+"-named", "--tenant", c.cluster, "--cell", "leaving"); !contains(got.Warning, "cell leaving fills") {
+		t.Errorf("a new cluster in a full cell has the warning %q", got.Warning)
+	}
+}
