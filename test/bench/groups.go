@@ -30,11 +30,11 @@ type group struct {
 }
 
 // groupNames are the names of groups, in order.
-var groupNames = []string{"apps", "peers", "jobs", "push", "dedup", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral", "kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks", "control", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak"}
+var groupNames = []string{"apps", "peers", "jobs", "push", "dedup", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral", "kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks", "control", "bulk", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak"}
 
 // groups lists the topics in the order in which they run. Those that fill the database come last.
 func (w *world) groups() []group {
-	return []group{w.apps(), w.peers(), w.jobs(), w.pushes(), w.deduplication(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(), w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.preview(), w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak()}
+	return []group{w.apps(), w.peers(), w.jobs(), w.pushes(), w.deduplication(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(), w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.bulk(), w.preview(), w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak()}
 }
 
 // kase is one thing that is measured.
