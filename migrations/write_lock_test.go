@@ -131,6 +131,26 @@ func TestHoldersOfTheWriteLockDoNotReadOtherTenantsRows(t *testing.T) {
 	}
 }
 
+func TestARestorePostponesDeletionsInBatchesAndStartsNoneMeanwhile(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(benchdata.TenantsSQL(120, "free", "eu1"))
+	w.exec("UPDATE queengate.clusters SET delete_at = now() - substr(slug, 2)::integer * interval '1 s' WHERE id = tenant_id")
+	for _, step := range []struct{ sql, want string }{
+		{"begin_epoch('restored', 'restore', NULL)", "50 postponed, 70 due, 0 started"},
+		{"undo_deletion(id, id) FROM queengate.clusters WHERE slug = 's1'", "50 postponed, 69 due, 0 started"},
+		{"start_due_deletions()", "100 postponed, 19 due, 0 started"},
+		{"start_due_deletions()", "119 postponed, 0 due, 0 started"},
+		{"set_delete_at(id, id, now()), queengate.start_due_deletions() FROM queengate.clusters WHERE slug = 's1'", "119 postponed, 0 due, 1 started"},
+	} {
+		w.exec("SELECT queengate." + step.sql)
+		if got := scan[string](w, `SELECT format('%s postponed, %s due, %s started', count(*) FILTER (WHERE delete_at > now()),
+			count(*) FILTER (WHERE delete_at <= now() AND status <> 'deleting'), count(*) FILTER (WHERE status = 'deleting')) FROM queengate.clusters`); got != step.want {
+			t.Fatalf("after %s: %s, want %s", step.sql, got, step.want)
+		}
+	}
+}
+
 // Deleting a row looks for the rows that refer to it, under the write lock.
 func TestEveryReferenceHasAnIndex(t *testing.T) {
 	t.Parallel()

@@ -121,22 +121,42 @@ BEGIN
 END
 $$;
 
+-- postpone_next_deletions takes the 50 earliest pending postponements. It skips a deletion that was undone or rescheduled meanwhile.
+CREATE OR REPLACE FUNCTION queengate.postpone_next_deletions() RETURNS void
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    d queengate.pending_postponements;
+BEGIN
+    PERFORM queengate.lock_changes();
+    FOR d IN DELETE FROM queengate.pending_postponements
+        WHERE ctid = ANY (ARRAY(SELECT ctid FROM queengate.pending_postponements ORDER BY delete_at LIMIT 50)) RETURNING *
+    LOOP
+        PERFORM queengate.postpone_deletion(id, NULL, slug, delete_at) FROM queengate.tenants WHERE id = d.id AND delete_at = d.delete_at AND status <> 'deleting';
+        PERFORM queengate.postpone_deletion(t.id, c.id, c.slug, c.delete_at) FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id
+        WHERE c.id = d.id AND c.delete_at = d.delete_at AND 'deleting' NOT IN (c.status, t.status);
+    END LOOP;
+END
+$$;
+
 -- postpone_all_deletions follows a restore of this database, which may have lost the undo of any scheduled deletion. Without
 -- p_again it skips those that were postponed before, so that daily downtime cannot put them off for ever.
+-- It postpones one batch. start_due_deletions does the others, and starts no deletion until then.
 CREATE OR REPLACE FUNCTION queengate.postpone_all_deletions(p_again boolean) RETURNS void
 LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-    PERFORM queengate.lock_changes();
-    PERFORM queengate.postpone_deletion(d.tenant, d.cluster, d.slug, d.delete_at) FROM (
-        SELECT id AS tenant, NULL::uuid AS cluster, slug, delete_at FROM queengate.tenants WHERE status <> 'deleting'
+    INSERT INTO queengate.pending_postponements SELECT coalesce(d.cluster, d.tenant), d.delete_at FROM (
+        SELECT id AS tenant, NULL::uuid AS cluster, delete_at FROM queengate.tenants
         UNION ALL
-        SELECT t.id, c.id, c.slug, c.delete_at FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id
-        WHERE 'deleting' NOT IN (c.status, t.status)) d
+        SELECT tenant_id, id, delete_at FROM queengate.clusters) d
     WHERE d.delete_at IS NOT NULL AND (p_again OR NOT EXISTS (
         SELECT FROM queengate.operations o WHERE o.action = 'deletion_postponed' AND o.tenant_id = d.tenant
-            AND o.cluster_id IS NOT DISTINCT FROM d.cluster AND (o.meta ->> 'delete_at')::timestamptz = d.delete_at));
+            AND o.cluster_id IS NOT DISTINCT FROM d.cluster AND (o.meta ->> 'delete_at')::timestamptz = d.delete_at))
+    ON CONFLICT DO NOTHING;
+    PERFORM queengate.postpone_next_deletions();
 END
 $$;
 
@@ -150,15 +170,20 @@ AS $$
 DECLARE
     v_due record;
 BEGIN
+    PERFORM pg_advisory_xact_lock('queengate.wipes'::regclass::oid::bigint); -- so that a writer waits for only one gateway's batch
     PERFORM queengate.postpone_after_epochs();
-    IF NOT EXISTS (SELECT FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting')
+    IF NOT EXISTS (SELECT FROM queengate.pending_postponements)
+        AND NOT EXISTS (SELECT FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting')
         AND NOT EXISTS (SELECT FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting') THEN
         -- For gateways up to 0.7.0, which do not apply price changes themselves.
         PERFORM queengate.apply_price_changes() WHERE pg_try_advisory_xact_lock('queengate.price_changes'::regclass::oid::bigint);
         RETURN;
     END IF;
-    PERFORM pg_advisory_xact_lock('queengate.wipes'::regclass::oid::bigint); -- so that a writer waits for only one gateway's batch
     PERFORM queengate.lock_changes();
+    IF EXISTS (SELECT FROM queengate.pending_postponements) THEN
+        PERFORM queengate.postpone_next_deletions();
+        RETURN;
+    END IF;
     FOR v_due IN
         (SELECT id AS tenant, NULL::uuid AS cluster, slug, delete_at FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting' LIMIT 20)
         UNION ALL
