@@ -116,7 +116,7 @@ func (b *Broker) environment() []string {
 	}
 	if b.lab.cell != nil {
 		vars["QUEENGATE_BROKER_TENANCY"] = "true"
-		vars["QUEENGATE_BROKER_CELL"] = cellName
+		vars["QUEENGATE_BROKER_CELL"] = CellName
 		vars["QUEENGATE_BROKER_CELL_KEYS"] = b.lab.cell.public
 	}
 	env := make([]string, 0, len(vars))

@@ -46,7 +46,7 @@ func (l *Lab) pooled(ctx context.Context, process string) (connections, streams 
 			}
 			text, _ := g.Metrics(ctx)
 			idle := func(kind string) int {
-				n, _ := gauge(text, fmt.Sprintf("queengate_proxy_broker_idle_%s{broker=%q,cell=%q}", kind, b.Gate.Addr(), cellName))
+				n, _ := gauge(text, fmt.Sprintf("queengate_proxy_broker_idle_%s{broker=%q,cell=%q}", kind, b.Gate.Addr(), CellName))
 				return int(n)
 			}
 			connections, streams = connections+idle("connections"), streams+idle("streams")

@@ -49,9 +49,9 @@ type cell struct {
 	api             string // the tenant's key
 }
 
-// cellName and plan are those of the lab's main cell and cluster. The plan is large enough not to be felt.
+// CellName and plan are those of the lab's main cell and cluster. The plan is large enough not to be felt.
 const (
-	cellName = "rel"
+	CellName = "rel"
 	plan     = "dedicated-s"
 )
 
@@ -84,7 +84,7 @@ func (c *cell) token(now time.Time) string {
 	sum := sha256.Sum256(c.key.Public().(ed25519.PublicKey))
 	head := fmt.Sprintf(`{"alg":"EdDSA","typ":"JWT","kid":%q}`, hex.EncodeToString(sum[:16]))
 	claims := fmt.Sprintf(`{"iss":"queengate","aud":["broker:%s"],"sub":"rel","iat":%d,"exp":%d,"tid":%q,"cid":"rel","lvl":"admin"}`,
-		cellName, now.Unix(), now.Add(time.Hour).Unix(), c.tenant)
+		CellName, now.Unix(), now.Add(time.Hour).Unix(), c.tenant)
 	text := base64.RawURLEncoding.EncodeToString([]byte(head)) + "." + base64.RawURLEncoding.EncodeToString([]byte(claims))
 	return text + "." + base64.RawURLEncoding.EncodeToString(ed25519.Sign(c.key, []byte(text)))
 }
@@ -189,7 +189,7 @@ func (g *Gateway) environment() []string {
 		env = append(env, "QUEENGATE_KAFKA_ADDR="+g.kafka, fmt.Sprint("QUEENGATE_KAFKA_ADVERTISED_PORT=", g.lab.kafkaPort))
 	}
 	if g.pinned {
-		env = append(env, "QUEENGATE_GATEWAY_BROKERS="+cellName+"=http://"+g.lab.Brokers[len(g.lab.Brokers)-1].Gate.Addr())
+		env = append(env, "QUEENGATE_GATEWAY_BROKERS="+CellName+"=http://"+g.lab.Brokers[len(g.lab.Brokers)-1].Gate.Addr())
 	}
 	if g.lab.cfg.Rolling() {
 		env = append(env, "QUEENGATE_GATEWAY_DRAIN_DELAY="+balancerDrainDelay)
@@ -284,7 +284,7 @@ func (l *Lab) bootstrap(ctx context.Context) error {
 		b.Gate, urls[i] = link, "http://"+link.Addr()
 	}
 	cmd := l.product([]string{"QUEENGATE_POSTGRES_DSN=" + dsn(l.Control().Port)}, "bootstrap", "--tenant", "rel", "--cluster", "rel",
-		"--cell", cellName, "--plan", plan, "--base-url", strings.Join(urls, ","))
+		"--cell", CellName, "--plan", plan, "--base-url", strings.Join(urls, ","))
 	out, err := cmd.Output()
 	if err != nil {
 		var failed *exec.ExitError

@@ -28,7 +28,7 @@ func (c *SecondCell) Restart(ctx context.Context) error {
 // StartMove queues a move of the workloads' cluster to the second cell or back, unless it is there or on its way. It
 // reports whether the cluster has arrived, and describes the latest job.
 func (l *Lab) StartMove(ctx context.Context, toSecond bool) (arrived bool, latest string, err error) {
-	to := cellName
+	to := CellName
 	if toSecond {
 		to = secondCellName
 	}

@@ -38,7 +38,7 @@ func (l *Lab) NewTenant(ctx context.Context, name string, limits *hist.Limits) (
 		if err := c.QueryRow(ctx, "SELECT queengate.create_tenant($1)", name).Scan(&t.ID); err != nil {
 			return err
 		}
-		if err := c.QueryRow(ctx, "SELECT queengate.create_cluster($1, $2, $3, $4)", t.ID, name, plan, cellName).Scan(&t.Cluster); err != nil {
+		if err := c.QueryRow(ctx, "SELECT queengate.create_cluster($1, $2, $3, $4)", t.ID, name, plan, CellName).Scan(&t.Cluster); err != nil {
 			return err
 		}
 		return c.QueryRow(ctx, "SELECT broker_tenant_uuid::text FROM queengate.clusters WHERE id = $1", t.Cluster).Scan(&t.Spaces)

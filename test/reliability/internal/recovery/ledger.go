@@ -75,7 +75,6 @@ type ledger struct {
 	executions []execution          // in the order of their starts
 	progress   map[string]time.Time // when a job of each sequence last finished
 	symptoms   map[string]time.Time // when each was last seen
-	repeatable int                  // the number of early executions whose jobs may run again
 }
 
 func newLedger() *ledger {
@@ -108,7 +107,7 @@ func (l *ledger) accept(id int) { l.update(id, func(j *job) { j.accepted = true 
 func (l *ledger) start(id int, c *consumer, attempt int) (_ job, repeat bool, finish func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	repeat = slices.ContainsFunc(l.executions[l.repeatable:], func(e execution) bool { return e.job == id && !e.consumer.mayRepeat })
+	repeat = slices.ContainsFunc(l.executions, func(e execution) bool { return e.job == id && !e.consumer.mayRepeat })
 	index := len(l.executions)
 	l.executions = append(l.executions, execution{job: id, consumer: c, attempt: attempt, start: time.Now(), repeat: repeat})
 	return l.jobs[id], repeat, func() {
@@ -125,10 +124,13 @@ func (l *ledger) allowRepeats(c *consumer) {
 	c.mayRepeat = true
 }
 
-func (l *ledger) allowRepeatsOfStartedJobs() {
+// idleFor reports whether no handler of a leased job has run for a length of time.
+func (l *ledger) idleFor(length time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.repeatable = len(l.executions)
+	return !slices.ContainsFunc(l.executions, func(e execution) bool {
+		return l.jobs[e.job].kind != kafkaRecords && (e.end.IsZero() || time.Since(e.end) < length)
+	})
 }
 
 func (l *ledger) count(matches func(job) bool) (n int) {

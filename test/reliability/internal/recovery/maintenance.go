@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"errors"
+	"net/http"
 	"syscall"
 	"time"
 
@@ -84,7 +85,32 @@ func (r *run) awaitCommits(ctx context.Context) error {
 	return nil
 }
 
-func (r *run) upgradeOffline(ctx context.Context) (err error) {
+// upgradeOffline first pauses pops and lets the running jobs finish, because workers cannot keep their leases without a gateway.
+func (r *run) upgradeOffline(ctx context.Context) error {
+	key, err := r.lab.NewOperatorKey()
+	if err != nil {
+		return err
+	}
+	pausePops := func(paused bool) (err error) {
+		until(ctx, func() bool { // gateways may not know the key or reach the brokers yet
+			err = r.request(ctx, key, http.MethodPut, "/api/admin/v1/cells/"+lab.CellName+"/maintenance", object{"pop": paused}, new(any))
+			return err == nil
+		})
+		return err
+	}
+	if err := pausePops(true); err != nil {
+		return err
+	}
+	if !until(ctx, func() bool { return r.idleFor(maxDelay) }) {
+		return errors.New("jobs still run although pops are paused")
+	}
+	if err := r.stopAndUpgrade(ctx); err != nil {
+		return err
+	}
+	return pausePops(false)
+}
+
+func (r *run) stopAndUpgrade(ctx context.Context) (err error) {
 	for _, g := range r.lab.Gateways {
 		err = errors.Join(err, g.End(ctx, syscall.SIGTERM))
 	}
@@ -94,7 +120,6 @@ func (r *run) upgradeOffline(ctx context.Context) (err error) {
 	if err := errors.Join(err, r.lab.Primary.Upgrade(ctx)); err != nil {
 		return err
 	}
-	r.allowRepeatsOfStartedJobs() // no gateway has told the workers of an outage, so they give up when their leases end
 	for _, b := range r.lab.Brokers {
 		err = errors.Join(err, b.Restart(ctx))
 	}

@@ -27,18 +27,25 @@ func (e *statusError) Error() string { return fmt.Sprintf("status %d: %s", e.sta
 
 // call sends one request through HAProxy and decodes its response. A request with a body is a POST.
 func (r *run) call(ctx context.Context, path string, body object, response any) error {
-	method, data := http.MethodGet, new(bytes.Buffer)
+	method := http.MethodGet
 	if body != nil {
 		method = http.MethodPost
+	}
+	return r.request(ctx, r.key, method, "/api/v1"+path, body, response)
+}
+
+func (r *run) request(ctx context.Context, key, method, path string, body object, response any) error {
+	data := new(bytes.Buffer)
+	if body != nil {
 		if err := json.NewEncoder(data).Encode(body); err != nil {
 			return err
 		}
 	}
-	req, err := http.NewRequestWithContext(ctx, method, r.url+"/api/v1"+path, data)
+	req, err := http.NewRequestWithContext(ctx, method, r.url+path, data)
 	if err != nil {
 		return err
 	}
-	req.Header = http.Header{"Authorization": {"Bearer " + r.key}, "Content-Type": {"application/json"}}
+	req.Header = http.Header{"Authorization": {"Bearer " + key}, "Content-Type": {"application/json"}}
 	res, err := r.http.Do(req)
 	if err != nil {
 		return err
