@@ -680,6 +680,12 @@ CREATE INDEX outbox_age ON queengate.outbox USING btree (created_at);
 CREATE INDEX outbox_pending ON queengate.outbox USING btree (created_at) WHERE (consumed_at IS NULL);
 CREATE INDEX outbox_tenant ON queengate.outbox USING btree (((payload ->> 'tenant_id'::text)));
 
+CREATE TABLE queengate.pending_postponements (
+    id uuid NOT NULL,
+    delete_at timestamp with time zone NOT NULL,
+    PRIMARY KEY (delete_at, id)
+);
+
 CREATE TABLE queengate.plan_history (
     id bigint NOT NULL GENERATED ALWAYS AS IDENTITY,
     tenant_id uuid NOT NULL,
