@@ -161,7 +161,7 @@ func (f *Fuser) noteOverflowLocked(s *search, e *entry, now time.Time) {
 		f.warnedAt = now
 		f.log.Warn("the dedup cache is too small, so pushes search the database; raise broker.dedup_cache_mb, "+
 			"shorten the queue's dedupWindowSeconds, or use generated or UUIDv7 transaction ids",
-			"tenant", s.part.Tenant, "queue", s.part.Queue, "window", s.part.DedupWindow, "ids_read", s.hashes, "cache_bytes", max(0, f.cache.limit))
+			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(), "ids_read", s.hashes, "cache_bytes", max(0, f.cache.limit))
 	}
 	if e != nil && e.complete && now.Sub(e.reloadedAt) >= noRoomPause && e.usage.tables+e.usage.evicted*idBytes < f.cache.limit/10*9 {
 		e.reset(e.window)

@@ -32,7 +32,7 @@ func Run(ctx context.Context, log *slog.Logger, db DB) {
 	}
 	var pricing sync.WaitGroup
 	defer pricing.Wait()
-	pricing.Go(func() { repeat(applyPriceChanges, "cannot apply a price change; will retry") })
+	pricing.Go(func() { repeat(applyPriceChanges, "cannot check for or apply price changes; will retry") })
 	repeat(closeMonths, "cannot issue statements; will retry")
 }
 
