@@ -1,13 +1,14 @@
 import { Plus, X } from 'lucide-preact';
 import { Fragment, type RenderableProps, type VNode } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { refresh } from '../api/query';
+import { refresh, type Query } from '../api/query';
+import { currentCluster, session, standalone } from '../api/session';
 import { showName } from '../lib/names';
 import { route } from '../lib/router';
 import { Store, useStore } from '../lib/store';
-import { toast } from './feedback';
+import { Failure, toast } from './feedback';
 import { Form, Input, type FormProps, type Values } from './form';
-import { IconButton } from './layout';
+import { Facts, IconButton } from './layout';
 
 const current = new Store<VNode | null>(null);
 let opened = 0;
@@ -104,7 +105,93 @@ export function FormDialog({
   );
 }
 
-/** Confirms an action that cannot be undone by making the user type `name`. */
+/** Names by their labels, such as `{ Queue: 'orders', Partition: 'eu' }`. Those without a value are left out. */
+export type Names = Record<string, string | null | undefined>;
+
+const scopes = {
+  cluster: () => (standalone ? { Broker: location.host } : { Cluster: currentCluster()?.slug }),
+  organization: () => ({ Organization: session.get().me?.tenant_slug ?? currentCluster()?.tenant_slug }),
+  account: () => ({ Account: session.get().me?.email }),
+  service: () => ({ Service: location.host }),
+} satisfies Record<string, () => Names>;
+
+export type Scope = keyof typeof scopes;
+
+interface ConfirmProps extends Pick<FormDialogProps, 'title' | 'wide' | 'dismiss' | 'disabled' | 'onSubmit'> {
+  /** Where the action applies: the selected cluster, the user's organization or account, or the whole service. */
+  scope: Scope;
+  /** What it applies to, with every filter. */
+  target: Names;
+  /** How much it affects, such as "12 jobs". The button waits for a query, but a failed one does not block it. */
+  count: string | Query<string>;
+  /** A name that the user must type first, for actions that lose data. */
+  typed?: string;
+  /** The label of the button, if it differs from the title. */
+  submit?: string;
+  /** For actions that destroy nothing, such as a retry. */
+  harmless?: boolean;
+  /** Replaces FormDialog, for example with FreshLoginDialog. */
+  frame?: typeof FormDialog;
+}
+
+/** The confirmation of every destructive action. Its children are paragraphs on the consequences, and any fields. */
+export function Confirm({
+  scope,
+  target,
+  count,
+  typed,
+  harmless,
+  disabled,
+  frame: Frame = FormDialog,
+  children,
+  ...dialog
+}: RenderableProps<ConfirmProps>) {
+  const [text, setText] = useState('');
+  const expected = typed === undefined ? '' : showName(typed) || 'delete';
+  const { data, error } = typeof count === 'string' ? { data: count } : count;
+  const affects = data ?? (error && 'Unknown');
+  const names = Object.entries<Names[string]>({ ...scopes[scope](), ...target }).flatMap(([label, name]) =>
+    name ? [[label, showName(name)] as const] : [],
+  );
+  return (
+    <Frame
+      {...dialog}
+      submit={dialog.submit ?? dialog.title}
+      danger={!harmless}
+      disabled={!affects || text.trim() !== expected || disabled}
+    >
+      <div class="confirm-summary" aria-live="polite">
+        <Facts of={{ ...Object.fromEntries(names), Affects: affects ?? 'Counting…' }} />
+      </div>
+      {error && <Failure error={error} />}
+      {children}
+      {expected && (
+        <Input name="confirm" label={`Type “${expected}” to confirm`} onInput={(e) => setText(e.currentTarget.value)} />
+      )}
+    </Frame>
+  );
+}
+
+interface ConfirmButtonProps extends Omit<ConfirmProps, 'title' | 'count' | 'onSubmit'> {
+  label: string;
+  title?: string;
+  /** Not a query, because an open dialog keeps its props. To load a count, wrap Confirm in a component. */
+  count: string;
+  run: () => Promise<unknown>;
+  /** The message after `run` has succeeded. */
+  done: string;
+}
+
+/** A button that opens a Confirm. Its children are the text of one paragraph. */
+export const ConfirmButton = ({ label, title, run, done, children, ...rest }: RenderableProps<ConfirmButtonProps>) => (
+  <Opens label={label} kind={rest.harmless ? undefined : 'danger'}>
+    <Confirm {...rest} title={title ?? label} onSubmit={() => run().then(() => done)}>
+      <p>{children}</p>
+    </Confirm>
+  </Opens>
+);
+
+/** @deprecated Use Confirm or ConfirmButton. */
 export function ConfirmDialog({
   title,
   name,
@@ -134,7 +221,7 @@ export function ConfirmDialog({
   );
 }
 
-/** A button that explains an action and asks before running it. */
+/** @deprecated Use ConfirmButton, with `harmless` if the action destroys nothing. */
 export function Action({
   label,
   run,

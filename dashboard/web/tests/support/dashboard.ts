@@ -85,6 +85,11 @@ export class Dashboard {
     await this.save(name);
   }
 
+  /** Expects everything that the open confirmation names, by label and in order. */
+  async expectSummary(facts: Record<string, string | RegExp>) {
+    await expect(this.dialog.locator('.confirm-summary').locator('dt, dd')).toHaveText(Object.entries(facts).flat());
+  }
+
   /** Passes a typed confirmation, after checking that a wrong name does not. */
   async confirm(button: string, name: string) {
     const label = `Type “${name}” to confirm`;
