@@ -12,6 +12,8 @@ export interface Query<T> {
   data?: T;
   error?: ApiError;
   at?: number;
+  /** The data came from a background poll, not from something that the user did. */
+  polled?: boolean;
 }
 
 const refreshes = new Store(0);
@@ -45,14 +47,14 @@ export function useQuery<T>(
     };
     const tick = () => {
       if (document.hidden) timer = window.setTimeout(tick, 500);
-      else void load();
+      else void load(true);
     };
-    const load = async () => {
+    const load = async (polled = false) => {
       stop();
       const { signal } = (controller = new AbortController());
       const started = performance.now();
       const result: Query<T> = await fetcher(url, signal).then(
-        (data) => ({ data, error: undefined, at: Date.now() }),
+        (data) => ({ data, error: undefined, at: Date.now(), polled }),
         (error: unknown) => ({ error: toApiError(error) }),
       );
       if (signal.aborted) return;

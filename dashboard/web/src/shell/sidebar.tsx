@@ -93,6 +93,7 @@ function ClusterPicker({ me }: { me: Me }) {
       <SearchBox label="Clusters" value={q} onInput={setQ} />
       <Table
         label="Clusters"
+        rowId={(c) => c.slug}
         rows={matches.slice(0, clustersShown)}
         empty={<NoMatches />}
         columns={[

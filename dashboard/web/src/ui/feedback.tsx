@@ -140,22 +140,20 @@ function Reported({ error, at, to }: LoadFailure & { to: Store<LoadFailure[]> })
   );
 }
 
+/** The query of the nearest Loaded. */
+export const LoadedQuery = createContext<Query<unknown>>({});
+
 /** Renders its children only from loaded data, so that a failed call can never look like zero or an empty list. */
-export function Loaded<T>({
-  query: { data, error, at },
-  children,
-}: {
-  query: Query<T>;
-  children: (data: T) => ComponentChildren;
-}) {
+export function Loaded<T>({ query, children }: { query: Query<T>; children: (data: T) => ComponentChildren }) {
+  const { data, error, at } = query;
   const page = useContext(PageFailures);
   const computedAt = at && ageOf(data) && new Date(at - 1000 * ageOf(data));
   return (
-    <>
+    <LoadedQuery.Provider value={query}>
       {error && (page ? <Reported error={error} at={at} to={page} /> : <LoadFailures of={[{ error, at }]} />)}
       {data === undefined ? !error && <Skeleton /> : children(data)}
       {computedAt instanceof Date && <p class="muted">Figures as of {computedAt.toLocaleTimeString()}.</p>}
-    </>
+    </LoadedQuery.Provider>
   );
 }
 

@@ -5,6 +5,7 @@ import { useQuery } from '../api/query';
 import { count } from '../lib/format';
 import { remember, setParams, useParams, visit, withQuery } from '../lib/router';
 import { Empty, Loaded } from './feedback';
+import { useSteadyRows } from './steady-rows';
 
 export const pageSize = 50;
 
@@ -26,6 +27,8 @@ export interface TableProps<T> {
   label: string;
   columns: Column<T>[];
   rows: T[];
+  /** Identifies a row across reloads, by any value that JSON can encode. */
+  rowId: (row: T) => unknown;
   empty?: ComponentChildren;
 }
 
@@ -35,8 +38,16 @@ interface Sorting {
   toggle: (title: string) => void;
 }
 
-export function Table<T>({ label, columns, rows, empty, sorting }: TableProps<T> & { sorting?: Sorting }) {
-  if (!rows.length) return <>{empty ?? <Empty title={`No ${label.toLowerCase()}`} />}</>;
+/** A row that has left the list keeps its place for a while, but its buttons do nothing. */
+const goneRow = {
+  class: 'gone',
+  title: 'No longer in this list',
+  onClickCapture: (event: Event) => (event.target as Element).closest('button') && event.stopPropagation(),
+};
+
+export function Table<T>({ label, columns, rows, rowId, empty, sorting }: TableProps<T> & { sorting?: Sorting }) {
+  const { shown, bodyProps } = useSteadyRows(rows, rowId);
+  if (!shown.length) return <>{empty ?? <Empty title={`No ${label.toLowerCase()}`} />}</>;
   return (
     <div class="table" tabIndex={0} role="group" aria-label={label}>
       <table>
@@ -47,9 +58,9 @@ export function Table<T>({ label, columns, rows, empty, sorting }: TableProps<T>
             ))}
           </tr>
         </thead>
-        <tbody>
-          {rows.map((row, i) => (
-            <tr key={i}>
+        <tbody {...bodyProps}>
+          {shown.map(({ id, row, gone }) => (
+            <tr key={id} {...(gone && goneRow)}>
               {columns.map((c) => (
                 <td key={c.title} data-label={c.title} class={c.kind}>
                   {c.cell(row)}
@@ -225,6 +236,7 @@ export function Changes({ of }: { of: Change[] }) {
     <Table
       label="Changes"
       rows={of}
+      rowId={(c) => c.name}
       columns={[
         { title: 'Setting', cell: (c) => c.name },
         { title: 'Now', cell: (c) => <span class="muted">{c.before}</span> },

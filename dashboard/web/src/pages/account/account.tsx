@@ -76,6 +76,7 @@ export function Account() {
       >
         <ListTable<LoginSession>
           label="Sessions"
+          rowId={(s) => s.id}
           url="/auth/sessions"
           columns={[
             ...sessionColumns,

@@ -51,6 +51,7 @@ function Offers({ all }: { all: Offer[] }) {
   return (
     <Table<Offer>
       label="Plans"
+      rowId={(o) => o.code}
       rows={all.toSorted((a, b) => fee(a) - fee(b))}
       columns={[
         { title: 'Plan', cell: (o) => <strong>{o.name}</strong> },
@@ -133,6 +134,7 @@ function SwitchPlan({ from, to }: { from: Offer; to: Offer }) {
 const Comparison = ({ label, rows }: { label: string; rows: string[][] }) => (
   <Table
     label={label}
+    rowId={(r) => r[0]}
     rows={rows}
     columns={[
       { title: label, cell: ([name]) => name },

@@ -65,6 +65,7 @@ function Lines({ currency, lines, zone }: Charges & { zone: string }) {
   return (
     <Table<Line>
       label={`Line items in ${currency}`}
+      rowId={(l) => [l.kind, l.cluster, l.plan, l.from]}
       rows={lines}
       columns={[
         {
@@ -116,6 +117,7 @@ interface ListProps {
 export const StatementList = ({ url, detail, owner = [] }: ListProps) => (
   <ListTable<Statement>
     label="Statements"
+    rowId={(s) => s.id}
     url={url}
     interval={slow}
     empty={

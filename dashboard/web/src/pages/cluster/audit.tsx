@@ -54,6 +54,7 @@ function AuditLog({ global }: { global?: boolean }) {
       </Filters>
       <ListTable<AuditEntry>
         label="Audit entries"
+        rowId={(e) => [e.at, e.action, e.target]}
         url={url}
         columns={[
           { title: 'Time', cell: (e) => <Time at={e.at} /> },

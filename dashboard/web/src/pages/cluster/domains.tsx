@@ -33,6 +33,7 @@ export function Domains() {
       <Card>
         <ListTable<Domain>
           label="Domains"
+          rowId={(d) => d.name}
           url={url}
           interval={5000}
           empty={

@@ -31,6 +31,7 @@ export function Issuers({ url }: { url: string }) {
     >
       <ListTable<Issuer>
         label="Token issuers"
+        rowId={(i) => i.name}
         url={url}
         empty={
           <Empty icon={ShieldCheck} title="No token issuers" guide="/docs/guides/authentication">

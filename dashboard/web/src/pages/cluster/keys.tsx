@@ -126,6 +126,7 @@ export function Keys() {
       <Card>
         <SearchList<ApiKey>
           label="Keys"
+          rowId={(k) => k.id}
           url={withQuery(url, { creator })}
           empty={
             <Empty icon={KeyRound} title="No API keys yet" guide="/docs/guides/authentication">

@@ -113,6 +113,7 @@ function LevelTable({ effective, refusals }: { effective: EffectiveLimits; refus
     <>
       <Table
         label="Limits"
+        rowId={(l) => l.name}
         rows={levels
           .filter(applies)
           .sort((a, b) => +refusedRecently(b) - +refusedRecently(a) || +isFilling(b) - +isFilling(a))}

@@ -56,6 +56,7 @@ export function Members() {
       <Card>
         <SearchList<Member>
           label="Members"
+          rowId={(m) => m.user_id}
           url={`${base}/members`}
           columns={[
             {
@@ -77,6 +78,7 @@ export function Members() {
       <Card title="Pending invitations">
         <ListTable<Invite>
           label="Pending invitations"
+          rowId={(i) => i.id}
           url={`${base}/invites`}
           columns={[
             { title: 'Email', cell: (i) => i.email },

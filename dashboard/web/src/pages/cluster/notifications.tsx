@@ -112,6 +112,7 @@ function Mutes({ findings }: { findings: Finding[] }) {
     <Card title="Findings" about="Mute a problem of this cluster that you expect. It stays under Needs attention.">
       <Table<Finding>
         label="Findings"
+        rowId={(f) => f.id}
         rows={findings}
         empty={<Empty title="No findings to mute">Those that are mailed to you appear here.</Empty>}
         columns={[

@@ -38,6 +38,7 @@ export function Overview() {
           {({ queues }) => (
             <Table<QueueSummary>
               label="Largest backlogs"
+              rowId={(q) => q.name}
               rows={queues.toSorted((a, b) => b.messages.pending - a.messages.pending).slice(0, rowsShown)}
               empty={<NoQueues />}
               columns={[

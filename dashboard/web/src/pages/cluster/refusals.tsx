@@ -83,6 +83,7 @@ function Lookup({ title, url, global }: { title: string; url: string; global?: b
         </Filters>
         <ListTable<Refusal>
           label="Recent refusals"
+          rowId={(r) => r.request_id}
           url={withQuery(url, { cluster: global ? of : undefined })}
           interval={slow}
           columns={global ? [...columns, clusterColumn] : columns}

@@ -42,6 +42,7 @@ const KeysOf = ({ user }: { user: string }) => (
           <p>They created these API keys, and may still have the secrets.</p>
           <Table<ApiKey>
             label="Keys of this member"
+            rowId={(k) => k.id}
             rows={keys}
             columns={[...keyColumns, { title: 'Last used', cell: (k) => <Time at={k.last_used_at} /> }]}
           />

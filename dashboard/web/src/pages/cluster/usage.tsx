@@ -32,6 +32,8 @@ interface Row extends Record<Amount, number> {
   op?: string;
 }
 
+const usageId = (r: Row) => [r.start, r.cluster, r.key, r.op];
+
 interface Forecast {
   month: string;
   time_zone: string;
@@ -156,7 +158,7 @@ export function ClusterUsage() {
         about="Periods follow the tenant's time zone."
         actions={<Segmented param="by" value={by} options={{ '': 'Total', op: 'By operation', key: 'By key' }} />}
       >
-        <ListTable label="Usage" url={url} interval={slow} columns={columnsOf(period, ...labels)} />
+        <ListTable label="Usage" rowId={usageId} url={url} interval={slow} columns={columnsOf(period, ...labels)} />
       </Card>
     </Page>
   );
@@ -183,7 +185,7 @@ export function OperatorUsage() {
           <Input name="from" label="From" type="date" initial={from} />
           <Input name="to" label="Before" type="date" initial={to} />
         </Filters>
-        <ListTable label="Usage" url={url} interval={slow} columns={columns} />
+        <ListTable label="Usage" rowId={usageId} url={url} interval={slow} columns={columns} />
       </Card>
     </Page>
   );

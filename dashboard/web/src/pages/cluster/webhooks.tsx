@@ -169,6 +169,7 @@ function List({ owner }: { owner: Owner }) {
       <Card>
         <ListTable<Webhook>
           label="Webhooks"
+          rowId={(w) => w.id}
           url={owner.url}
           interval={live}
           empty={
@@ -251,6 +252,7 @@ function Deliveries({ url }: { url: string }) {
     <Card title="Deliveries" about="Failed requests are retried for about a day. The log is kept for 30 days.">
       <ListTable<Delivery>
         label="Deliveries"
+        rowId={(d) => d.id}
         url={url}
         interval={live}
         empty={<Empty title="No deliveries yet" />}
@@ -285,6 +287,7 @@ function Attempts({ of: { id, type, data, attempts } }: { of: Delivery }) {
       <Code label="Event data" text={JSON.stringify(data, null, 2)} />
       <Table<Attempt>
         label="Attempts"
+        rowId={(a) => a.at}
         rows={attempts}
         columns={[
           { title: 'Time', cell: (a) => <Time at={a.at} /> },

@@ -102,6 +102,7 @@ export function Capacity({ cell }: { cell: Cell }) {
           {({ tables }) => (
             <Table<CellTable>
               label="Tables"
+              rowId={(t) => t.name}
               rows={tables.filter((t, i) => i < tablesShown || overdue(t) > 0)}
               columns={[
                 { title: 'Table', cell: (t) => <code>{t.name}</code> },

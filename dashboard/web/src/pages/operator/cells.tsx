@@ -59,6 +59,7 @@ export function CellList() {
   return (
     <SearchList<Cell>
       label="Cells"
+      rowId={(c) => c.slug}
       url={admin`/cells`}
       columns={[
         {
@@ -216,6 +217,7 @@ function Brokers({ url }: { url: string }) {
         {({ items }) => (
           <Table<Broker>
             label="Brokers"
+            rowId={(b) => b.address}
             rows={items}
             columns={[
               { title: 'Address', cell: (b) => <code>{b.address}</code> },
@@ -247,6 +249,7 @@ function Switches({ url }: { url: string }) {
         {(paused) => (
           <Table<(typeof switches)[number]>
             label="Maintenance"
+            rowId={(s) => s.name}
             rows={[...switches]}
             columns={[
               { title: 'Operation', cell: (s) => <strong>{sentence(s.noun)}</strong> },

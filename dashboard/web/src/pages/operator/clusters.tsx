@@ -74,6 +74,7 @@ export function ClusterList({ filter }: { filter: Params }) {
   return (
     <SearchList<Cluster>
       label="Clusters"
+      rowId={(c) => c.id}
       url={withQuery(admin`/clusters`, filter)}
       columns={[
         { title: 'Cluster', cell: (c) => <ResourceLink kind="cluster" id={c.slug} /> },

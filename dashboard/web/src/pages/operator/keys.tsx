@@ -47,6 +47,7 @@ export function OperatorKeys() {
       <Card>
         <SearchList<Key>
           label="Operator keys"
+          rowId={(k) => k.id}
           url={url}
           columns={[
             ...keyColumns,

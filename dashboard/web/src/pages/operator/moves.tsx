@@ -39,6 +39,7 @@ export function Moves() {
       <Card>
         <ListTable<Move>
           label="Moves"
+          rowId={(m) => m.id}
           url={admin`/moves`}
           interval={live}
           empty={

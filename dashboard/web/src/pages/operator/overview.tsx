@@ -148,6 +148,7 @@ function Rankings({ from, to, cells, ...top }: Activity) {
       <Card title="Most refused">
         <Table
           label="Most refused"
+          rowId={(c) => c.cluster}
           rows={top.by_refusals}
           columns={refusedColumns}
           empty={<Empty title="No refusals" />}
@@ -157,6 +158,7 @@ function Rankings({ from, to, cells, ...top }: Activity) {
         <Card title="Busiest">
           <Table
             label="Busiest"
+            rowId={(c) => c.cluster}
             rows={top.by_traffic}
             columns={[clusterColumn, ...rates]}
             empty={<Empty title="No traffic" />}
@@ -165,6 +167,7 @@ function Rankings({ from, to, cells, ...top }: Activity) {
         <Card title="Largest">
           <Table
             label="Largest"
+            rowId={(c) => c.cluster}
             rows={top.by_storage}
             columns={[clusterColumn, storage]}
             empty={<Empty title="Nothing stored" />}
@@ -174,6 +177,7 @@ function Rankings({ from, to, cells, ...top }: Activity) {
       <Card title="Traffic per cell">
         <Table<CellActivity>
           label="Cells"
+          rowId={(c) => c.cell}
           rows={cells}
           columns={[
             { title: 'Cell', cell: (c) => <ResourceLink kind="cell" id={c.cell} /> },

@@ -86,6 +86,7 @@ function Costs({ rows }: { rows: CostChange[] }) {
       </Notice>
       <Table<CostChange>
         label="Cost before and after"
+        rowId={(c) => c.cluster}
         rows={rows.slice(0, shown)}
         columns={[
           { title: 'Cluster', cell: (c) => <strong>{c.cluster}</strong> },
@@ -144,6 +145,7 @@ function Impacts({ items, remaining }: Preview) {
     <>
       <Table<Impact>
         label="Affected clusters"
+        rowId={(i) => [i.cluster, i.limit]}
         rows={rows.slice(0, shown)}
         columns={[
           { title: 'Cluster', cell: (i) => <strong>{i.cluster}</strong> },

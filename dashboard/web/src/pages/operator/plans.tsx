@@ -80,6 +80,7 @@ export function Plans() {
       <Card>
         <SearchList<Plan>
           label="Plans"
+          rowId={(p) => p.code}
           url={admin`/plans`}
           columns={[
             {

@@ -59,6 +59,7 @@ export function System() {
       <Card title="Deletions" about="Tenants and clusters are deleted in the background.">
         <ListTable<Job>
           label="Deletions"
+          rowId={(j) => [j.kind, j.target, j.started_at]}
           url={admin`/jobs`}
           interval={live}
           columns={[

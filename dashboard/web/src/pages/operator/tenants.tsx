@@ -35,6 +35,7 @@ export function Tenants() {
       <Card>
         <SearchList<Tenant>
           label="Tenants"
+          rowId={(t) => t.id}
           url={admin`/tenants`}
           empty={
             <Empty icon={Building2} title="No tenants yet">

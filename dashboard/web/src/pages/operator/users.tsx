@@ -29,6 +29,7 @@ export function UserList() {
       <Card>
         <SearchList<User>
           label="Users"
+          rowId={(u) => u.id}
           url={admin`/users`}
           columns={[
             {
@@ -135,6 +136,7 @@ export function UserDetail() {
             <Card title="Roles" actions={u.is_operator && <Badge tone="info">Operator</Badge>}>
               <Table
                 label="Roles"
+                rowId={(r) => [r.cluster_slug, r.role]}
                 rows={u.roles}
                 empty={
                   <Empty title="No cluster roles">
@@ -160,7 +162,7 @@ export function UserDetail() {
                 </Action>
               }
             >
-              <ListTable label="Sessions" url={`${url}/sessions`} columns={sessionColumns} />
+              <ListTable label="Sessions" rowId={(s) => s.id} url={`${url}/sessions`} columns={sessionColumns} />
             </Card>
           </>
         )}

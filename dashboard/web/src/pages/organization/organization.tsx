@@ -91,6 +91,7 @@ function Clusters({ tenant }: { tenant: Tenant }) {
     >
       <ListTable<Cluster>
         label="Clusters"
+        rowId={(c) => c.slug}
         url={`${base}/clusters`}
         empty={<Empty icon={Boxes} title="No clusters" />}
         columns={[

@@ -48,6 +48,7 @@ export function Owners({ tenant }: { tenant: string }) {
         {({ items }) => (
           <Table<Owner>
             label="Owners"
+            rowId={(o) => o.user_id}
             rows={items}
             empty={<Empty title="No owner">Only operators can create or delete its clusters.</Empty>}
             columns={[

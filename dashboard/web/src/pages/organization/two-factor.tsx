@@ -40,6 +40,7 @@ export function TwoFactorRule() {
 const UnenrolledMembers = () => (
   <ListTable<UnenrolledMember>
     label="Members without a second factor"
+    rowId={(m) => m.email}
     url={`${url}/missing`}
     empty={<Empty title="Every member has a second factor" />}
     columns={[

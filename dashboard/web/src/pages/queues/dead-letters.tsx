@@ -120,6 +120,7 @@ function Letters({ rows }: { rows: DeadLetter[] }) {
       )}
       <Table<DeadLetter>
         label="Dead letters"
+        rowId={(d) => d.id}
         rows={rows}
         columns={[
           {
@@ -188,6 +189,7 @@ function AffectedQueues() {
     >
       <Table<QueueSummary>
         label="Most dead letters"
+        rowId={(q) => q.name}
         rows={queues.slice(0, rowsShown)}
         columns={[
           { title: 'Queue', cell: (q) => <a href={here({ queue: q.name })}>{showName(q.name)}</a> },
@@ -225,6 +227,7 @@ function CommonErrors({ queue }: { queue: string }) {
         {({ signatures }) => (
           <Table<ErrorSignature>
             label="Common errors"
+            rowId={(s) => s.signature}
             rows={all ? signatures : signatures.slice(0, rowsShown)}
             columns={[
               {

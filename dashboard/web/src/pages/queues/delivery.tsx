@@ -113,6 +113,7 @@ export function BlockedPartitions({ queue, group }: { queue: string; group?: str
         {({ partitions }) => (
           <Table<BlockedPartition>
             label="Blocked partitions"
+            rowId={(p) => [p.partitionId, p.consumerGroup]}
             rows={partitions}
             columns={[
               {

@@ -122,6 +122,7 @@ function Partitions({ detail: { name: queue, partitions, partitionCount = 0 } }:
     <Card title="Partitions" about={cut ? `The first ${count(partitions.length)}, by name` : undefined}>
       <SearchTable<Partition>
         label="Partitions"
+        rowId={(p) => p.id}
         rows={partitions}
         text={(p) => p.name}
         empty={<Empty title="No partitions yet">A partition is created by its first message.</Empty>}

@@ -57,6 +57,7 @@ export function EphemeralQueues() {
           {({ queues }) => (
             <SearchTable<Queue>
               label="Ephemeral queues"
+              rowId={(q) => q.queue}
               rows={queues}
               text={(q) => q.queue}
               empty={
@@ -173,6 +174,7 @@ function Backlog({ depth }: { depth: Depth }) {
       <Card>
         <SearchTable<Depth['groups'][number]>
           label="Groups"
+          rowId={(g) => g.group}
           rows={depth.groups}
           text={(g) => groupLabel(g.group)}
           empty={<Empty title="No group has polled this queue" />}
@@ -186,6 +188,7 @@ function Backlog({ depth }: { depth: Depth }) {
       <Card>
         <SearchTable<Depth['partitions'][number]>
           label="Partitions"
+          rowId={(p) => p.partition}
           rows={depth.partitions}
           text={(p) => p.partition}
           empty={<Empty title="The queue is empty" />}

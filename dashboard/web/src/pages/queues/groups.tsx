@@ -41,6 +41,7 @@ export function QueueGroups({ queue }: { queue: string }) {
         {() => (
           <Table<Group>
             label="Consumer groups"
+            rowId={(g) => g.name}
             rows={groups.slice(0, groupsShown)}
             empty={<Notice>Nothing has polled this queue yet.</Notice>}
             columns={[nameColumn, ...groupColumns]}
@@ -59,6 +60,7 @@ export function Groups() {
           {(groups) => (
             <SearchTable<Group>
               label="Groups"
+              rowId={(g) => [g.queue, g.name]}
               rows={groups}
               text={(g) => `${groupLabel(g.name)} ${g.queue}`}
               empty={
@@ -178,6 +180,7 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
       <Card>
         <SearchTable<Cursor>
           label="Partitions"
+          rowId={(c) => c.partition}
           rows={cursors}
           text={(c) => c.partition}
           columns={[

@@ -114,6 +114,7 @@ export function Jobs({ queue, group }: { queue: string; group?: string }) {
           {(page) => (
             <Table<Job>
               label={`${sentence(state)} jobs`}
+              rowId={(j) => j.deadLetterId ?? j.timerKey ?? [j.partitionId, j.offset]}
               rows={page.jobs}
               empty={<Empty title={`No ${state} jobs`} />}
               columns={[...views[state].columns, actions((job) => <Actions job={job} page={page} />)]}

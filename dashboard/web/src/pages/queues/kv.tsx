@@ -42,6 +42,7 @@ const Namespaces = () => (
     {(page) => (
       <Table<Namespace>
         label="Namespaces"
+        rowId={(n) => n.namespace}
         rows={page.namespaces}
         empty={
           <Empty icon={Database} title="No keys yet" guide="/docs/guides/kv">
@@ -73,6 +74,7 @@ const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
       {(page) => (
         <Table<Entry>
           label="Keys"
+          rowId={(e) => e.key}
           rows={page.rows}
           empty={<NoMatches />}
           columns={[

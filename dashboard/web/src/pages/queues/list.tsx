@@ -73,6 +73,7 @@ export function Queues() {
           {({ queues }) => (
             <SearchTable<QueueSummary>
               label="Queues"
+              rowId={(q) => q.name}
               rows={queues}
               text={(q) => `${q.name} ${q.namespace} ${q.task}`}
               empty={<NoQueues />}

@@ -232,6 +232,7 @@ const Newest = ({ url }: { url: string }) => (
         {page.partial && <Notice>This page ends at its size limit. Go to the next page or narrow the filters.</Notice>}
         <Table<Message>
           label="Messages"
+          rowId={(m) => m.id}
           rows={page.messages}
           empty={
             <Unmatched>
@@ -362,6 +363,7 @@ function Deliveries({ of: message }: { of: Message }) {
     <Card title="Consumer groups">
       <Table<NonNullable<Message['consumerGroups']>[number]>
         label="Consumer groups"
+        rowId={(g) => g.name}
         rows={message.consumerGroups ?? []}
         empty={<Notice>No group has polled this partition yet.</Notice>}
         columns={[

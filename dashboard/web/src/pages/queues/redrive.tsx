@@ -116,6 +116,7 @@ export function Redrives({ queue }: { queue?: string }) {
         {({ redrives }) => (
           <Table<Redrive>
             label="Redrives"
+            rowId={(r) => r.id}
             rows={redrives.filter((r, i) => i < recentShown || r.state === 'running')}
             columns={[
               { title: 'Queue', cell: (r) => showName(r.queue) },

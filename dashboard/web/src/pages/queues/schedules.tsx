@@ -40,6 +40,7 @@ export function Schedules() {
           {(page) => (
             <Table<Schedule>
               label="Schedules"
+              rowId={(s) => s.name}
               rows={page.schedules}
               empty={
                 <Empty icon={CalendarClock} title="No schedules" guide="/docs/guides/schedules">

@@ -100,6 +100,7 @@ export function SearchResults({ url, columns }: { url: string; columns: Column<S
       )}
       <Table
         label="Matches"
+        rowId={(m) => m.id}
         rows={page?.matches ?? []}
         columns={columns}
         empty={

@@ -110,6 +110,7 @@ export function QueueStorage({ queue, title = 'Storage' }: { queue: string; titl
           heldBy.length > 0 && (
             <Table<Holder>
               label={`${title} by group`}
+              rowId={(h) => h.group}
               rows={heldBy}
               columns={[
                 {

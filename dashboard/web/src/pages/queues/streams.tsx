@@ -60,6 +60,7 @@ export function Streams() {
           {(queries) => (
             <SearchTable<StreamQuery>
               label="Queries"
+              rowId={(q) => q.query_id}
               rows={queries}
               text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
               empty={
@@ -150,6 +151,7 @@ function Partitions({ url }: { url: string }) {
       {(page) => (
         <Table
           label="Partitions"
+          rowId={(p) => p.partition_id}
           rows={page.partitions}
           columns={[
             {
@@ -173,6 +175,7 @@ function State({ url }: { url: string }) {
       {(page) => (
         <Table
           label="State"
+          rowId={(r) => r.key}
           rows={page.rows}
           columns={[
             // Quoting shows the control character that SDKs put between the parts of a key.

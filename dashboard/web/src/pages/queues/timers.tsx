@@ -51,6 +51,7 @@ function TimerQueues() {
       {({ queues }) => (
         <SearchTable<TimerQueue>
           label="Queues with timers"
+          rowId={(q) => q.queue}
           rows={queues}
           text={(q) => q.queue}
           empty={
@@ -115,6 +116,7 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
         {(page) => (
           <Table<Timer>
             label="Timers"
+            rowId={(t) => t.timerKey}
             rows={page.rows}
             empty={
               <Unmatched>

@@ -69,6 +69,7 @@ export function Traces() {
               ) : (
                 <Table<TraceName>
                   label="Traces"
+                  rowId={(t) => t.trace_name}
                   rows={page.trace_names}
                   empty={<NoTraces />}
                   columns={[
