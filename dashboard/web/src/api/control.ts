@@ -197,6 +197,5 @@ export interface GatewayStatus {
   synced_at: string;
   tenants: number;
   clusters: number;
-  cells: number;
   redis: { state: string; mode: string; problem?: string; gateways: number; degraded_gateways: string[] };
 }

@@ -18,6 +18,7 @@ import { PageGuide } from '../ui/docs';
 import { Empty, Failure, Loaded, ToastHost } from '../ui/feedback';
 import { Card, Page } from '../ui/layout';
 import { lazy } from '../ui/lazy';
+import { FeatureUsageLoader } from './features';
 import { SectionTabs } from './navigation';
 import { audiences, findRoute, guides } from './routes';
 import { Sidebar } from './sidebar';
@@ -83,6 +84,18 @@ function Authenticated() {
 
 const Pending = ({ query }: { query: Query<unknown> }) => <Loaded query={{ error: query.error }}>{() => null}</Loaded>;
 
+/** Scrolls to a card once the page has loaded, because until then the cards above it grow. */
+function revealCard(main: HTMLElement, id: string) {
+  const observer = new MutationObserver(() => {
+    const card = document.getElementById(id);
+    if (!card || main.querySelector('.skeleton')) return;
+    card.scrollIntoView({ block: 'nearest' });
+    observer.disconnect();
+  });
+  observer.observe(main, { childList: true, subtree: true });
+  return () => observer.disconnect();
+}
+
 function Shell({ user }: { user: Query<unknown> }) {
   const { page, params } = useStore(route);
   const main = useRef<HTMLElement>(null);
@@ -99,6 +112,10 @@ function Shell({ user }: { user: Query<unknown> }) {
     main.current?.focus();
     scrollTo(0, 0);
   }, [key]);
+  useLayoutEffect(
+    () => (main.current && findRoute(page)?.partOf ? revealCard(main.current, page) : undefined),
+    [key, page],
+  );
   // The overview lists pauses under "Needs attention".
   const showsPauses =
     page && !['operator', 'user'].includes(findRoute(page)?.for ?? 'user') && audiences.queues.allowed();
@@ -124,6 +141,7 @@ function Shell({ user }: { user: Query<unknown> }) {
           <Content key={key} user={user} />
         </main>
       </div>
+      {currentCluster() && !isClosed() && <FeatureUsageLoader key={params.cluster} />}
       <DialogHost />
     </div>
   );

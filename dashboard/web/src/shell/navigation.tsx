@@ -9,8 +9,10 @@ import { count } from '../lib/format';
 import { readName, showName } from '../lib/names';
 import { href, route, withQuery } from '../lib/router';
 import { useSettled } from '../lib/settled';
+import { useStore } from '../lib/store';
 import { resourceHref } from '../pages/operator/resource';
-import { allowedSections, audiences } from './routes';
+import { featureUsage } from './features';
+import { allowedSections, audiences, listedSections } from './routes';
 
 const matchesShown = 6;
 
@@ -21,14 +23,19 @@ interface Link {
   current?: boolean;
 }
 
+function useSections() {
+  useStore(featureUsage);
+  return listedSections(useStore(route).page);
+}
+
 /** The pages of the current section. Detail pages link to their parent instead. */
 export function SectionTabs({ page }: { page: string }) {
-  const section = allowedSections().find((s) => s.pages.some((p) => p.path === page));
-  if (!section || section.pages.length < 2) return null;
+  const section = useSections().find((s) => s.current);
+  if (!section || section.pages.length < 2 || page.endsWith('/detail')) return null;
   return (
     <nav class="tabs" aria-label="Related pages">
       {section.pages.map(({ path, title }) => (
-        <a key={path} href={href(path)} aria-current={path === page ? 'page' : undefined}>
+        <a key={path} href={href(path)} aria-current={path === section.current?.path ? 'page' : undefined}>
           {title}
         </a>
       ))}
@@ -36,7 +43,7 @@ export function SectionTabs({ page }: { page: string }) {
   );
 }
 
-export function Navigation({ active, operating }: { active?: string; operating: boolean }) {
+export function Navigation({ operating }: { operating: boolean }) {
   const [typed, setTyped] = useState('');
   const input = useRef<HTMLInputElement>(null);
   const nav = useRef<HTMLElement>(null);
@@ -51,14 +58,9 @@ export function Navigation({ active, operating }: { active?: string; operating: 
     return () => removeEventListener('keydown', focus);
   }, []);
   const text = readName(typed).toLowerCase();
-  const entries = allowedSections()
+  const entries = useSections()
     .filter((s) => (s.first.for === 'operator') === operating)
-    .map((s) => ({
-      label: s.title,
-      icon: s.icon,
-      to: href(s.first.path),
-      current: s.pages.some((p) => p.path === active),
-    }));
+    .map((s) => ({ label: s.title, icon: s.icon, to: href(s.first.path), current: !!s.current }));
   return (
     <>
       <form
@@ -101,13 +103,14 @@ function Group({ title, links, children }: RenderableProps<{ title?: string; lin
 }
 
 function Matches({ text }: { text: string }) {
-  const matches = (title: string) => title.toLowerCase().includes(text);
-  // Enter opens the first match, so a page's own title ranks above that of its section.
+  const matches = (title = '') => title.toLowerCase().includes(text);
+  // Enter opens the first match, so a page's own title ranks above that of its section, and its start above the rest.
+  const rank = ({ label }: Link) => Number(matches(label)) + Number(label.toLowerCase().startsWith(text));
   const pages = allowedSections()
     .flatMap(({ title, icon, pages }) =>
       pages.filter((p) => matches(p.title) || matches(title)).map((p) => ({ label: p.title, icon, to: href(p.path) })),
     )
-    .sort((a, b) => Number(matches(b.label)) - Number(matches(a.label)));
+    .sort((a, b) => rank(b) - rank(a));
   return (
     <>
       {pages.length > 0 && <Group title="Pages" links={pages} />}

@@ -1,5 +1,4 @@
 import {
-  Activity,
   Boxes,
   Building2,
   CalendarClock,
@@ -9,7 +8,6 @@ import {
   KeyRound,
   Layers,
   LayoutDashboard,
-  Mail,
   Rocket,
   Server,
   Settings,
@@ -22,17 +20,15 @@ import type { FunctionComponent } from 'preact';
 import { can, currentCluster, hasOnlyBilling, session, standalone } from '../api/session';
 import { Account } from '../pages/account/account';
 import { ClusterAudit, OperatorAudit } from '../pages/cluster/audit';
-import { Domains } from '../pages/cluster/domains';
 import { Keys } from '../pages/cluster/keys';
-import { LimitsPage } from '../pages/cluster/limits';
 import { Members } from '../pages/cluster/members';
 import { Overview } from '../pages/cluster/overview';
-import { ClusterRefusals, OperatorRefusals } from '../pages/cluster/refusals';
+import { OperatorRefusals } from '../pages/cluster/refusals';
 import { ClusterSettings } from '../pages/cluster/settings';
 import { ClusterUsage, OperatorUsage } from '../pages/cluster/usage';
 import { GettingStarted } from '../pages/cluster/start';
-import { OperatorWebhookDetail, OperatorWebhooks, WebhookDetail, Webhooks } from '../pages/cluster/webhooks';
-import { CellDetail, Cells } from '../pages/operator/cells';
+import { OperatorWebhookDetail, OperatorWebhooks, WebhookDetail } from '../pages/cluster/webhooks';
+import { CellDetail } from '../pages/operator/cells';
 import { ClusterDetail, Clusters } from '../pages/operator/clusters';
 import { OperatorKeys } from '../pages/operator/keys';
 import { Moves } from '../pages/operator/moves';
@@ -49,9 +45,12 @@ import { KeyValue } from '../pages/queues/kv';
 import { Queues } from '../pages/queues/list';
 import { MessageDetail, Messages } from '../pages/queues/messages';
 import { StreamDetail, Streams } from '../pages/queues/streams';
-import { Timers } from '../pages/queues/timers';
 import { Traces } from '../pages/queues/traces';
 import { lazy } from '../ui/lazy';
+import { unused } from './features';
+
+const Notifications = lazy(() => import('../pages/cluster/notifications').then((m) => m.Notifications));
+const SchedulesAndTimers = lazy(() => import('../pages/queues/schedules').then((m) => m.SchedulesAndTimers));
 
 /** Who may open a page. */
 export const audiences = {
@@ -72,8 +71,10 @@ interface PageRoute {
   page: FunctionComponent;
   /** Served at path + "/detail". */
   detail?: FunctionComponent;
-  /** Leaves the page out of the navigation. */
+  /** Leaves the page out of the navigation unless it is open. The search still finds it. */
   hidden?: () => boolean;
+  /** Makes this the address and name of one card of the page with that path. The card's id is `path`. */
+  partOf?: string;
 }
 
 /** An entry of the sidebar. Several pages become tabs; a single one gives the entry its title. */
@@ -91,40 +92,40 @@ const sections: Section[] = [
     pages: [
       { path: 'queues', title: 'Queues', for: 'queues', page: Queues, detail: Queue },
       { path: 'groups', title: 'Consumer groups', for: 'queues', page: Groups, detail: GroupDetail },
-      { path: 'ephemeral', title: 'Ephemeral queues', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail },
+      { path: 'messages', title: 'Messages', for: 'queues', page: Messages, detail: MessageDetail, hidden: () => true },
+      { path: 'dead-letters', title: 'Dead letters', for: 'queues', page: DeadLetters, hidden: () => true },
+      {
+        path: 'ephemeral',
+        title: 'Ephemeral queues',
+        for: 'queues',
+        page: EphemeralQueues,
+        detail: EphemeralDetail,
+        hidden: unused('ephemeral'),
+      },
+      { path: 'traces', title: 'Traces', for: 'queues', page: Traces, hidden: unused('traces') },
     ],
   },
   {
-    title: 'Messages',
-    icon: Mail,
-    pages: [
-      { path: 'messages', title: 'Messages', for: 'queues', page: Messages, detail: MessageDetail },
-      { path: 'dead-letters', title: 'Dead letters', for: 'queues', page: DeadLetters },
-      { path: 'traces', title: 'Traces', for: 'queues', page: Traces },
-    ],
-  },
-  {
-    title: 'Schedules and timers',
     icon: CalendarClock,
     pages: [
-      {
-        path: 'schedules',
-        title: 'Schedules',
-        for: 'member',
-        page: lazy(() => import('../pages/queues/schedules').then((m) => m.Schedules)),
-      },
-      { path: 'timers', title: 'Timers', for: 'queues', page: Timers },
+      { path: 'schedules', title: 'Schedules and timers', for: 'member', page: SchedulesAndTimers },
+      { path: 'timers', title: 'Timers', for: 'queues', page: SchedulesAndTimers, partOf: standalone ? undefined : 'schedules' },
     ],
   },
   { icon: Database, pages: [{ path: 'kv', title: 'Key-value store', for: 'queues', page: KeyValue }] },
-  { icon: Waves, pages: [{ path: 'streams', title: 'Streams', for: 'queues', page: Streams, detail: StreamDetail }] },
+  {
+    icon: Waves,
+    pages: [
+      { path: 'streams', title: 'Streams', for: 'queues', page: Streams, detail: StreamDetail, hidden: unused('streams') },
+    ],
+  },
   {
     title: 'Plan and usage',
     icon: Gauge,
     pages: [
-      { path: 'limits', title: 'Limits', for: 'member', page: LimitsPage },
-      { path: 'refusals', title: 'Refusals', for: 'member', page: ClusterRefusals },
-      { path: 'usage', title: 'Usage', for: 'member', page: ClusterUsage },
+      { path: 'usage', title: 'Plan and usage', for: 'member', page: ClusterUsage },
+      { path: 'limits', title: 'Limits', for: 'member', page: ClusterUsage, partOf: 'usage' },
+      { path: 'refusals', title: 'Refusals', for: 'member', page: ClusterUsage, partOf: 'usage' },
       {
         path: 'billing',
         title: 'Billing',
@@ -148,14 +149,9 @@ const sections: Section[] = [
     icon: Settings,
     pages: [
       { path: 'settings', title: 'Settings', for: 'admin', page: ClusterSettings },
-      { path: 'domains', title: 'Domains', for: 'admin', page: Domains },
-      { path: 'webhooks', title: 'Webhooks', for: 'admin', page: Webhooks, detail: WebhookDetail },
-      {
-        path: 'notifications',
-        title: 'Notifications',
-        for: 'recipient',
-        page: lazy(() => import('../pages/cluster/notifications').then((m) => m.Notifications)),
-      },
+      { path: 'domains', title: 'Domains', for: 'admin', page: ClusterSettings, partOf: 'settings' },
+      { path: 'notifications', title: 'Notifications', for: 'recipient', page: Notifications },
+      { path: 'webhooks', title: 'Webhooks', for: 'admin', page: Notifications, detail: WebhookDetail, partOf: 'notifications' },
     ],
   },
   {
@@ -174,12 +170,12 @@ const sections: Section[] = [
     icon: LayoutDashboard,
     pages: [{ path: 'admin', title: 'Service overview', for: 'operator', page: OperatorOverview }],
   },
-  { icon: Activity, pages: [{ path: 'admin/system', title: 'System', for: 'operator', page: System }] },
   {
-    title: 'Cells',
+    title: 'System',
     icon: Server,
     pages: [
-      { path: 'admin/cells', title: 'Cells', for: 'operator', page: Cells, detail: CellDetail },
+      { path: 'admin/system', title: 'System', for: 'operator', page: System },
+      { path: 'admin/cells', title: 'Cells', for: 'operator', page: System, detail: CellDetail, partOf: 'admin/system' },
       { path: 'admin/moves', title: 'Moves', for: 'operator', page: Moves },
     ],
   },
@@ -270,11 +266,18 @@ const routes: PageRoute[] = [
 
 /** The sections, reduced to the pages that the user may open. */
 export const allowedSections = () =>
-  sections.flatMap(({ title, icon, pages: all }) => {
-    const pages = all.filter((p) => audiences[p.for].allowed() && !p.hidden?.());
+  sections.map((section) => ({ ...section, pages: section.pages.filter((p) => audiences[p.for].allowed()) }));
+
+/** The entries of the navigation while `page` is open. `current` is set in the one that contains it. */
+export function listedSections(page: string) {
+  const open = findRoute(page);
+  return allowedSections().flatMap(({ title, icon, pages: allowed }) => {
+    const pages = allowed.filter((p) => !p.partOf && (p === open || !p.hidden?.()));
+    const current = pages.find((p) => p === open || p.path === open?.partOf);
     const [first] = pages;
-    return first ? [{ title: title && pages.length > 1 ? title : first.title, icon, first, pages }] : [];
+    return first ? [{ title: title && pages.length > 1 ? title : first.title, icon, first, pages, current }] : [];
   });
+}
 
 export const findRoute = (page: string) =>
   routes.find((r) => page === r.path || (r.detail && page === `${r.path}/detail`));

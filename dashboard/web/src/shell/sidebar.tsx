@@ -31,6 +31,7 @@ export function Sidebar() {
     <div class={open ? 'sidebar open' : 'sidebar'}>
       <div class="brand">
         Queengate
+        {cluster && !operating && <span class="badge info">{cluster.slug}</span>}
         <button aria-label="Menu" aria-expanded={open} onClick={() => setOpen(!open)}>
           <Menu />
         </button>
@@ -54,7 +55,7 @@ export function Sidebar() {
           <ChevronsUpDown />
         </button>
       )}
-      <Navigation active={active?.path} operating={operating} />
+      <Navigation operating={operating} />
       {me && !operating && (
         <div class="sidebar-docs">
           <DocsLink to="/docs/">

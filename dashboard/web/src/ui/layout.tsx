@@ -73,9 +73,9 @@ export function Entrance({ title, children }: RenderableProps<{ title: string }>
   );
 }
 
-export function Card({ title, about, actions, children }: RenderableProps<Partial<Heading>>) {
+export function Card({ id, title, about, actions, children }: RenderableProps<Partial<Heading> & { id?: string }>) {
   return (
-    <section class="card">
+    <section class="card" id={id}>
       {title && (
         <header>
           <div>

@@ -3,12 +3,12 @@ import { setParams, useParams, withQuery } from '../lib/router';
 import { useSettled } from '../lib/settled';
 import { CursorPages, NoMatches, SearchBox, Table, type TableProps } from './table';
 
-type Props<T> = Omit<TableProps<T>, 'rows'> & { url: string; interval?: number };
+type Props<T> = Omit<TableProps<T>, 'rows'> & { url: string; interval?: number; limit?: number };
 
 /** A collection of the admin or console API, paged by the server. */
-export function ListTable<T>({ url, interval, ...table }: Props<T>) {
+export function ListTable<T>({ url, interval, limit, ...table }: Props<T>) {
   return (
-    <CursorPages<List<T>> url={url} interval={interval} param="after" next={(page) => page.next}>
+    <CursorPages<List<T>> url={url} interval={interval} limit={limit} param="after" next={(page) => page.next}>
       {(page) => <Table {...table} rows={page.items} />}
     </CursorPages>
   );

@@ -6,7 +6,7 @@ import { parseDomain } from '../../lib/parse';
 import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Input, type Values } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { Card } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { Badge, Code, Time } from '../../ui/values';
@@ -29,36 +29,34 @@ const verify = (domain: Domain) => api.post(`${url}/${domain.name}/verify`);
 
 export function Domains() {
   return (
-    <Page title="Domains" about="Your own host names for this cluster's queue API." actions={<AddButton />}>
-      <Card>
-        <ListTable<Domain>
-          label="Domains"
-          rowId={(d) => d.name}
-          url={url}
-          interval={5000}
-          empty={
-            <Empty icon={Globe} title="No custom domains yet">
-              Add a host name, then prove with a DNS record that it is yours.
-            </Empty>
-          }
-          columns={[
-            { title: 'Domain', cell: (d) => <strong>{d.name}</strong> },
-            {
-              title: 'Status',
-              cell: (d) => (
-                <>
-                  <Badge tone={tones[d.status]}>{sentence(d.status)}</Badge>
-                  {d.error && <small>{d.error}</small>}
-                </>
-              ),
-            },
-            { title: 'CNAME target', cell: (d) => d.target ?? location.hostname },
-            { title: 'Certificate expires', cell: (d) => <Time at={d.expires_at} /> },
-            actions((d) => <RowActions of={d} />),
-          ]}
-        />
-      </Card>
-    </Page>
+    <Card id="domains" title="Domains" about="Your own host names for this cluster's queue API." actions={<AddButton />}>
+      <ListTable<Domain>
+        label="Domains"
+        rowId={(d) => d.name}
+        url={url}
+        interval={5000}
+        empty={
+          <Empty icon={Globe} title="No custom domains yet" guide="/docs/guides/custom-domains">
+            Add a host name, then prove with a DNS record that it is yours.
+          </Empty>
+        }
+        columns={[
+          { title: 'Domain', cell: (d) => <strong>{d.name}</strong> },
+          {
+            title: 'Status',
+            cell: (d) => (
+              <>
+                <Badge tone={tones[d.status]}>{sentence(d.status)}</Badge>
+                {d.error && <small>{d.error}</small>}
+              </>
+            ),
+          },
+          { title: 'CNAME target', cell: (d) => d.target ?? location.hostname },
+          { title: 'Certificate expires', cell: (d) => <Time at={d.expires_at} /> },
+          actions((d) => <RowActions of={d} />),
+        ]}
+      />
+    </Card>
   );
 }
 
@@ -96,7 +94,7 @@ function AddButton() {
     return <Records of={await api.post(url, { name })} />;
   }
   return (
-    <Opens label="New domain" kind="create">
+    <Opens label="New domain">
       <FormDialog title="New domain" submit="Add domain" onSubmit={add}>
         <Input name="name" label="Host name" required placeholder="queue.example.com" />
       </FormDialog>

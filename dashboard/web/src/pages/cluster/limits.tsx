@@ -1,11 +1,9 @@
 import type { EffectiveLimits, Level } from '../../api/control';
 import { allLimits, limitOf, nearlyFull, refusedRecently, showLimit, usedShare } from '../../api/limits';
 import { live, useQuery } from '../../api/query';
-import { session } from '../../api/session';
 import { ago, count, duration, sentence } from '../../lib/format';
-import { href, useParams } from '../../lib/router';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
-import { Card, Page } from '../../ui/layout';
+import { Card } from '../../ui/layout';
 import { numeric, Table, type Column } from '../../ui/table';
 import { Badge, Meter, Status } from '../../ui/values';
 import { LargestQueues } from '../queues/storage';
@@ -33,31 +31,12 @@ const remedies: Partial<Record<string, string>> = {
 
 const isFilling = (level: Level) => level.mode !== 'off' && (usedShare(level) ?? 0) >= nearlyFull;
 
-export function LimitsPage() {
-  const { cluster } = useParams();
-  return (
-    <Page
-      title="Limits"
-      about="What your plan allows, how much is in use, and what was refused."
-      actions={
-        session.get().me?.is_operator && (
-          <a class="button" href={href('admin/clusters/detail', { id: cluster, tab: 'overrides' })}>
-            Edit overrides
-          </a>
-        )
-      }
-    >
-      <Levels url="/api/console/limits" refusals={href('refusals')} own />
-    </Page>
-  );
-}
-
 /** `refusals` is the address of the cluster's list of refusals. `own` says that it is the selected cluster. */
 export function Levels({ url, refusals, own }: { url: string; refusals: string; own?: boolean }) {
   return (
     <Loaded query={useQuery<EffectiveLimits>(url, live)}>
       {(effective) => (
-        <>
+        <div id="limits" class="stack">
           {effective.block_reasons.length > 0 && <Notice tone="bad">{explainBlock(...effective.block_reasons)}</Notice>}
           {own && effective.levels.some((l) => l.name === 'storage' && isFilling(l)) && <LargestQueues />}
           <Card
@@ -75,7 +54,7 @@ export function Levels({ url, refusals, own }: { url: string; refusals: string; 
             Counts restart after 24 hours without a refusal. Viewing the dashboard does not count against these limits.
             {effective.partial && ' These levels and counts cover only the gateway that serves this page.'}
           </small>
-        </>
+        </div>
       )}
     </Loaded>
   );

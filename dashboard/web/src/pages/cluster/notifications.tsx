@@ -1,13 +1,14 @@
 import { api } from '../../api/client';
 import { refresh, slow, useQuery } from '../../api/query';
-import { currentCluster, session } from '../../api/session';
+import { can, currentCluster, isClosed, session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { Action } from '../../ui/dialog';
-import { Empty, Loaded, Notice, toast } from '../../ui/feedback';
+import { Loaded, Notice, toast } from '../../ui/feedback';
 import { Checkbox, Form, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { actions, Table } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
+import { Webhooks } from './webhooks';
 
 const url = '/api/console/notifications';
 
@@ -34,16 +35,17 @@ interface Finding {
 export function Notifications() {
   const query = useQuery<Settings>(url, slow);
   return (
-    <Page title="Notifications" about={`The emails that go to ${session.get().me?.email ?? 'you'}.`}>
+    <Page title="Notifications" about="Where problems and other events are sent.">
       <Loaded query={query}>
         {(settings) => (
           <>
             <Delivery of={settings} />
             <Choices of={settings} />
-            {currentCluster() && <Mutes findings={settings.findings ?? []} />}
+            {!!settings.findings?.length && <Mutes findings={settings.findings} />}
           </>
         )}
       </Loaded>
+      {can('admin') && !isClosed() && <Webhooks />}
     </Page>
   );
 }
@@ -76,7 +78,7 @@ function Choices({ of }: { of: Settings }) {
   }
   return (
     <Card
-      title="Email"
+      title={`Email to ${session.get().me?.email ?? 'you'}`}
       about={`After ${of.daily_limit} emails about a cluster in 24 hours, you get only new problems, and then a summary. Changes to your login and roles are always sent.`}
     >
       <Form submit="Save" onSubmit={save}>
@@ -114,7 +116,6 @@ function Mutes({ findings }: { findings: Finding[] }) {
         label="Findings"
         rowId={(f) => f.id}
         rows={findings}
-        empty={<Empty title="No findings to mute">Those that are mailed to you appear here.</Empty>}
         columns={[
           { title: 'Finding', kind: 'wrap', cell: (f) => f.text },
           { title: 'State', cell: (f) => (f.present ? 'Present' : 'Not present') },

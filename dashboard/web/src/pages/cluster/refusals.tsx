@@ -29,8 +29,11 @@ interface Refusal {
   sampling: string;
 }
 
-export const ClusterRefusals = () => <Lookup title="Refusals" url="/api/console/refusals" />;
-export const OperatorRefusals = () => <Lookup title="Refusal lookup" url={admin`/refusals`} global />;
+export const OperatorRefusals = () => (
+  <Page title="Refusal lookup" about="Find out why a request was refused, and what would fix it.">
+    <Refusals url={admin`/refusals`} global />
+  </Page>
+);
 
 const docsOf = ({ code }: Refusal) => `/docs/reference/errors#${code}`;
 
@@ -39,7 +42,7 @@ const columns: Column<Refusal>[] = [
     title: 'Cause',
     cell: (r) => (
       <>
-        <a href={here({ id: r.request_id })} onClick={() => scrollTo(0, 0)}>
+        <a href={here({ id: r.request_id })} onClick={() => document.getElementById('refusals')?.scrollIntoView()}>
           {r.limit ? `${sentence(limitOf(r.limit).label)} limit` : sentence(r.code)}
         </a>{' '}
         <Badge tone="bad">{r.status}</Badge>
@@ -65,18 +68,18 @@ const clusterColumn: Column<Refusal> = {
   cell: (r) => (r.cluster ? <a href={here({ of: r.cluster })}>{r.cluster}</a> : '–'),
 };
 
-function Lookup({ title, url, global }: { title: string; url: string; global?: boolean }) {
+export function Refusals({ url, global }: { url: string; global?: boolean }) {
   const { of, ...params } = useParams();
   const id = params.id?.trim();
   const query = useQuery<Refusal>(id ? `${url}/${encodeURIComponent(id)}` : null);
   return (
-    <Page title={title} about="Find out why a request of the last 24 hours was refused, and what would fix it.">
+    <div id="refusals" class="stack">
       {query.error?.status === 404 ? (
         <Notice tone="warn">{sentence(query.error.message)}</Notice>
       ) : (
         id && <Loaded query={query}>{(refusal) => <Explanation refusal={refusal} />}</Loaded>
       )}
-      <Card title="Recent refusals" about="Newest first. A flood is sampled; the Limits page has exact counts.">
+      <Card title="Recent refusals" about="The last 24 hours, newest first. A flood is sampled, but the counts beside the limits are exact.">
         <Filters submit="Look up">
           <Input name="id" label="Request ID" placeholder="request_id of the error" initial={id} />
           {global && <Input name="of" label="Cluster" placeholder="All" initial={of} />}
@@ -86,11 +89,12 @@ function Lookup({ title, url, global }: { title: string; url: string; global?: b
           rowId={(r) => r.request_id}
           url={withQuery(url, { cluster: global ? of : undefined })}
           interval={slow}
+          limit={global ? undefined : 10}
           columns={global ? [...columns, clusterColumn] : columns}
           empty={<Empty title="No refusals in the last 24 hours" icon={ShieldCheck} />}
         />
       </Card>
-    </Page>
+    </div>
   );
 }
 

@@ -4,6 +4,7 @@ import { FormDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
+import { Domains } from './domains';
 import { Issuers } from './issuers';
 
 const url = '/api/console/settings';
@@ -13,7 +14,7 @@ export function ClusterSettings() {
   const save = (values: Values) =>
     api.patch(url, { cors_origins: values.list('cors_origins') }, query.data).then(() => 'Origins saved');
   return (
-    <Page title="Settings" about="Access for web pages and for your own identity provider.">
+    <Page title="Settings" about="How applications reach this cluster.">
       <Card
         title="Browser access (CORS)"
         about="Web pages that may call the queue API of this cluster."
@@ -36,6 +37,7 @@ export function ClusterSettings() {
           {(settings) => <Facts of={{ 'Allowed origins': settings.cors_origins.join(', ') || 'None' }} />}
         </Loaded>
       </Card>
+      <Domains />
       <Issuers url="/api/console/issuers" />
     </Page>
   );

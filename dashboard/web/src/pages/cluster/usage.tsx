@@ -1,15 +1,18 @@
 import { admin } from '../../api/control';
 import { slow, useQuery } from '../../api/query';
-import { bytes, count } from '../../lib/format';
+import { session } from '../../api/session';
+import { bytes, count, plural, sentence } from '../../lib/format';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Chart, type Sample } from '../../ui/chart';
 import { ExportCSV } from '../../ui/export';
 import { Loaded, Notice } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
-import { Card, Page, Segmented, Stat } from '../../ui/layout';
+import { Card, Page, Segmented } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { numeric, type Column } from '../../ui/table';
 import { Time } from '../../ui/values';
+import { Levels } from './limits';
+import { Refusals } from './refusals';
 
 type Amount =
   | 'requests'
@@ -35,10 +38,8 @@ interface Row extends Record<Amount, number> {
 const usageId = (r: Row) => [r.start, r.cluster, r.key, r.op];
 
 interface Forecast {
-  month: string;
   time_zone: string;
   used: number;
-  allowance: number | null;
   forecast: number;
   exhausted_at: string | null;
 }
@@ -59,11 +60,14 @@ function usePeriod(fallback: Period): Period {
   return Object.hasOwn(periods, group) ? (group as Period) : fallback;
 }
 
-const charts: { title: string; series: string[]; amounts: Amount[] }[] = [
-  { title: 'Messages', series: ['Stored', 'Delivered'], amounts: ['messages_stored', 'messages_delivered'] },
-  { title: 'Requests', series: ['Served', 'Refused'], amounts: ['requests', 'refusals'] },
-  { title: 'Bytes', series: ['Received', 'Sent'], amounts: ['bytes_in', 'bytes_out'] },
-];
+const views = { messages: 'Messages', requests: 'Requests', bytes: 'Bytes', table: 'Table' };
+
+/** The series of each chart, by their labels. */
+const charts = new Map<string, Record<string, Amount>>([
+  ['messages', { Stored: 'messages_stored', Delivered: 'messages_delivered' }],
+  ['requests', { Served: 'requests', Refused: 'refusals' }],
+  ['bytes', { Received: 'bytes_in', Sent: 'bytes_out' }],
+]);
 
 /** Numbers the calendar months, because a month of 31 days outlasts the average one. */
 function monthOf(time: number): number {
@@ -112,55 +116,66 @@ const Controls = ({ period, url }: { period: Period; url: string }) => (
   </>
 );
 
-const Allowance = ({ of: f }: { of: Forecast }) => (
-  <>
-    <dl class="stats">
-      <Stat label="Messages this month" value={count(f.used)} note={`${f.month}, ${f.time_zone}`} />
-      <Stat label="Forecast for the month" value={count(f.forecast)} note="At the rate of the last seven days" />
-      <Stat label="Monthly allowance" value={f.allowance === null ? 'Unlimited' : count(f.allowance)} />
-    </dl>
+export function ClusterUsage() {
+  const { cluster } = useParams();
+  return (
+    <Page
+      title="Plan and usage"
+      about="What this cluster has used, what its plan allows, and what was refused."
+      actions={
+        session.get().me?.is_operator && (
+          <a class="button" href={href('admin/clusters/detail', { id: cluster, tab: 'overrides' })}>
+            Edit overrides
+          </a>
+        )
+      }
+    >
+      <Usage />
+      <Levels url="/api/console/limits" refusals="#refusals" own />
+      <Refusals url="/api/console/refusals" />
+    </Page>
+  );
+}
+
+const Month = ({ of: f }: { of: Forecast }) => (
+  <Notice tone={f.exhausted_at ? 'warn' : 'neutral'}>
+    <strong>{plural(f.used, 'message')} this month</strong> ({f.time_zone}). At the rate of the last seven days, it will end with {count(f.forecast)}.{' '}
     {f.exhausted_at && (
-      <Notice tone="warn">
-        At this rate the allowance runs out on <Time at={f.exhausted_at} />.
-      </Notice>
+      <>
+        The monthly quota runs out on <Time at={f.exhausted_at} />.
+      </>
     )}
-    {f.allowance !== null && f.used >= f.allowance && <Notice tone="warn">The allowance is used up.</Notice>}
-  </>
+  </Notice>
 );
 
-export function ClusterUsage() {
+function Usage() {
   const period = usePeriod('day');
-  const { by = '' } = useParams();
-  const totals = withQuery('/api/console/usage', { group: period });
-  const url = withQuery(totals, { by });
+  const { by = '', view = by ? 'table' : 'messages' } = useParams();
+  const chart = charts.get(view);
+  const url = withQuery('/api/console/usage', { group: period, by: chart ? undefined : by });
   const forecast = useQuery<Forecast>('/api/console/usage/forecast', slow);
-  const history = useQuery<{ items: Row[] }>(totals, slow);
+  const history = useQuery<{ items: Row[] }>(chart ? url : null, slow);
   const labels: Column<Row>[] = [];
   if (by.includes('op')) labels.push({ title: 'Operation', cell: (r) => r.op });
   if (by.includes('key'))
     labels.push({ title: 'Key', cell: (r) => (r.key ? `${r.key_name ?? ''} (${r.key})` : 'Tokens and storage') });
   return (
-    <Page title="Usage" about="What this cluster has used." actions={<Controls period={period} url={url} />}>
-      <Loaded query={forecast}>{(f) => <Allowance of={f} />}</Loaded>
-      <Loaded query={history}>
-        {({ items }) => (
-          <div class="columns">
-            {charts.map(({ title, series, amounts }) => (
-              <Card key={title} title={`${title} per ${period}`}>
-                <Chart label={title} series={series} samples={samplesOf(items, period, amounts)} bars />
-              </Card>
-            ))}
-          </div>
-        )}
-      </Loaded>
-      <Card
-        title="Details"
-        about="Periods follow the tenant's time zone."
-        actions={<Segmented param="by" value={by} options={{ '': 'Total', op: 'By operation', key: 'By key' }} />}
-      >
+    <Card title="Usage" about="Periods follow the tenant's time zone." actions={<Controls period={period} url={url} />}>
+      <div class="toolbar">
+        <Segmented param="view" value={view} options={views} />
+        {!chart && <Segmented param="by" value={by} options={{ '': 'Total', op: 'By operation', key: 'By key' }} />}
+      </div>
+      {chart ? (
+        <Loaded query={history}>
+          {({ items }) => (
+            <Chart key={view} label={sentence(view)} series={Object.keys(chart)} samples={samplesOf(items, period, Object.values(chart))} bars />
+          )}
+        </Loaded>
+      ) : (
         <ListTable label="Usage" rowId={usageId} url={url} interval={slow} columns={columnsOf(period, ...labels)} />
-      </Card>
-    </Page>
+      )}
+      <Loaded query={forecast}>{(f) => <Month of={f} />}</Loaded>
+    </Card>
   );
 }
 

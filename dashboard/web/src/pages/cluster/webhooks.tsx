@@ -103,7 +103,11 @@ const operator: Owner = {
 
 export const Webhooks = () => <List owner={cluster} />;
 export const WebhookDetail = () => <Detail owner={cluster} />;
-export const OperatorWebhooks = () => <List owner={operator} />;
+export const OperatorWebhooks = () => (
+  <Page title={operator.title}>
+    <List owner={operator} />
+  </Page>
+);
 export const OperatorWebhookDetail = () => <Detail owner={operator} />;
 
 const result = (attempt?: Attempt) => (attempt?.status ? `HTTP ${attempt.status}` : (attempt?.error ?? '–'));
@@ -165,27 +169,25 @@ function List({ owner }: { owner: Owner }) {
     </Opens>
   );
   return (
-    <Page title={owner.title} about={owner.about} actions={create}>
-      <Card>
-        <ListTable<Webhook>
-          label="Webhooks"
-          rowId={(w) => w.id}
-          url={owner.url}
-          interval={live}
-          empty={
-            <Empty icon={WebhookIcon} title="No webhooks yet" guide="/docs/guides/webhooks">
-              Add a URL to be notified when jobs fail, a quota runs out or a key expires.
-            </Empty>
-          }
-          columns={[
-            { title: 'URL', cell: (w) => <a href={href(`${owner.page}/detail`, { id: w.id })}>{w.url}</a> },
-            { title: 'Events', cell: (w) => (w.events.length ? <Badges of={w.events} /> : 'All') },
-            { title: 'Status', cell: (w) => <Status of={w.active ? 'active' : 'disabled'} /> },
-            { title: 'Last delivery', cell: (w) => (w.last_status ? <Status of={w.last_status} /> : '–') },
-          ]}
-        />
-      </Card>
-    </Page>
+    <Card id="webhooks" title="Webhooks" about={owner.about} actions={create}>
+      <ListTable<Webhook>
+        label="Webhooks"
+        rowId={(w) => w.id}
+        url={owner.url}
+        interval={live}
+        empty={
+          <Empty icon={WebhookIcon} title="No webhooks yet" guide="/docs/guides/webhooks">
+            Add a URL to be notified when jobs fail, a quota runs out or a key expires.
+          </Empty>
+        }
+        columns={[
+          { title: 'URL', cell: (w) => <a href={href(`${owner.page}/detail`, { id: w.id })}>{w.url}</a> },
+          { title: 'Events', cell: (w) => (w.events.length ? <Badges of={w.events} /> : 'All') },
+          { title: 'Status', cell: (w) => <Status of={w.active ? 'active' : 'disabled'} /> },
+          { title: 'Last delivery', cell: (w) => (w.last_status ? <Status of={w.last_status} /> : '–') },
+        ]}
+      />
+    </Card>
   );
 }
 

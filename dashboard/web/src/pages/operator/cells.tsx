@@ -17,7 +17,8 @@ import { cellClasses, DeleteResource, ResourceLink, SlugInput } from './resource
 
 export function Cells() {
   return (
-    <Page
+    <Card
+      id="admin/cells"
       title="Cells"
       about="A cell is a pool of brokers on one PostgreSQL database."
       actions={
@@ -26,10 +27,8 @@ export function Cells() {
         </Opens>
       }
     >
-      <Card>
-        <CellList />
-      </Card>
-    </Page>
+      <CellList />
+    </Card>
   );
 }
 
@@ -55,7 +54,7 @@ const LiveStatus = ({ cell }: { cell: Cell }) => (
   <CellStatus status={cell.status} maintenance={useCellMaintenance(cell.slug).data} />
 );
 
-export function CellList() {
+function CellList() {
   return (
     <SearchList<Cell>
       label="Cells"

@@ -1,11 +1,23 @@
 import { admin, type GatewayStatus, type Job } from '../../api/control';
 import { live, useQuery } from '../../api/query';
-import { bytes, count, plural, sentence } from '../../lib/format';
+import { bytes, plural, sentence } from '../../lib/format';
 import { Loaded, Notice } from '../../ui/feedback';
-import { Card, Facts, Page, Stat } from '../../ui/layout';
+import { Card, Facts, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { Meter, Status, Time } from '../../ui/values';
-import { CellList } from './cells';
+import { Cells } from './cells';
+
+const Redis = ({ of: redis }: { of: GatewayStatus['redis'] }) => (
+  <>
+    <Status of={redis.state} />
+    <small>
+      {redis.state === 'not_configured'
+        ? "Limits are counted in this gateway's memory. Set redis.url to share them between gateways."
+        : `${sentence(redis.mode)}. ${plural(redis.degraded_gateways.length, 'gateway')} cannot reach it.`}
+    </small>
+    <small>{redis.problem}</small>
+  </>
+);
 
 export function System() {
   return (
@@ -16,46 +28,20 @@ export function System() {
             {redis.state === 'degraded' && (
               <Notice tone="bad">This gateway cannot reach Redis and enforces its own share of each limit.</Notice>
             )}
-            <dl class="stats">
-              <Stat label="Tenants" value={count(status.tenants)} />
-              <Stat label="Clusters" value={count(status.clusters)} />
-              <Stat label="Cells" value={count(status.cells)} />
-              <Stat label="Gateways" value={count(redis.gateways)} />
-            </dl>
-            <div class="columns">
-              <Card title="This gateway">
-                <Facts
-                  of={{
-                    Host: status.gateway,
-                    Version: status.version,
-                    Started: <Time at={status.started_at} />,
-                    'Plans and keys loaded': <Time at={status.synced_at} />,
-                  }}
-                />
-              </Card>
-              <Card title="Redis" actions={<Status of={redis.state} />}>
-                {redis.state === 'not_configured' ? (
-                  <Notice tone="neutral">
-                    Limits are counted in this gateway's memory. Set <code>redis.url</code> to share them between
-                    gateways.
-                  </Notice>
-                ) : (
-                  <Facts
-                    of={{
-                      Mode: sentence(redis.mode),
-                      Problem: redis.problem ?? 'None',
-                      'Cannot reach Redis': plural(redis.degraded_gateways.length, 'gateway'),
-                    }}
-                  />
-                )}
-              </Card>
-            </div>
+            <Card title={plural(redis.gateways, 'gateway')} about={`Serving ${plural(status.clusters, 'cluster')} of ${plural(status.tenants, 'tenant')}.`}>
+              <Facts
+                of={{
+                  'This gateway': `${status.gateway}, version ${status.version}`,
+                  Started: <Time at={status.started_at} />,
+                  'Plans and keys loaded': <Time at={status.synced_at} />,
+                  Redis: <Redis of={redis} />,
+                }}
+              />
+            </Card>
           </>
         )}
       </Loaded>
-      <Card title="Cells">
-        <CellList />
-      </Card>
+      <Cells />
       <Card title="Deletions" about="Tenants and clusters are deleted in the background.">
         <ListTable<Job>
           label="Deletions"

@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { live, useQuery } from '../../api/query';
 import type { Schedule, SchedulePage } from '../../api/schedules';
-import { can } from '../../api/session';
+import { can, standalone } from '../../api/session';
 import { sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
@@ -13,13 +13,21 @@ import { Card, Facts, Page } from '../../ui/layout';
 import { actions, CursorPages, Table } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
 import { PayloadView } from './messages';
+import { Timers } from './timers';
 
 const tones = { pushed: 'good', retrying: 'warn', skipped: 'bad' } as const;
 const urlOf = (name: string) => path`/api/v1/schedules/${name}`;
 
-export function Schedules() {
+export const SchedulesAndTimers = () => (
+  <Page title={standalone ? 'Timers' : 'Schedules and timers'}>
+    {!standalone && <Schedules />}
+    <Timers />
+  </Page>
+);
+
+function Schedules() {
   return (
-    <Page
+    <Card
       title="Schedules"
       about="Messages that are pushed at each tick of a cron expression."
       actions={
@@ -30,44 +38,42 @@ export function Schedules() {
         )
       }
     >
-      <Card>
-        <CursorPages<SchedulePage>
-          url="/api/v1/schedules"
-          interval={live}
-          param="after"
-          next={(page) => page.nextAfter ?? undefined}
-        >
-          {(page) => (
-            <Table<Schedule>
-              label="Schedules"
-              rowId={(s) => s.name}
-              rows={page.schedules}
-              empty={
-                <Empty icon={CalendarClock} title="No schedules" guide="/docs/guides/schedules">
-                  A schedule starts recurring work, such as a nightly report.
-                </Empty>
-              }
-              columns={[
-                { title: 'Name', cell: (s) => <code>{showName(s.name)}</code> },
-                { title: 'Queue', cell: (s) => showName(s.queue) },
-                {
-                  title: 'Cron',
-                  cell: (s) => (
-                    <>
-                      <code>{s.cron}</code>
-                      <small>{s.timezone}</small>
-                    </>
-                  ),
-                },
-                { title: 'Next', cell: (s) => (s.paused ? <Status of="paused" /> : <Time at={s.nextTimes[0]} />) },
-                { title: 'Last result', cell: (s) => <LastResult of={s} /> },
-                actions((s) => <Actions of={s} />),
-              ]}
-            />
-          )}
-        </CursorPages>
-      </Card>
-    </Page>
+      <CursorPages<SchedulePage>
+        url="/api/v1/schedules"
+        interval={live}
+        param="after"
+        next={(page) => page.nextAfter ?? undefined}
+      >
+        {(page) => (
+          <Table<Schedule>
+            label="Schedules"
+            rowId={(s) => s.name}
+            rows={page.schedules}
+            empty={
+              <Empty icon={CalendarClock} title="No schedules" guide="/docs/guides/schedules">
+                A schedule starts recurring work, such as a nightly report.
+              </Empty>
+            }
+            columns={[
+              { title: 'Name', cell: (s) => <code>{showName(s.name)}</code> },
+              { title: 'Queue', cell: (s) => showName(s.queue) },
+              {
+                title: 'Cron',
+                cell: (s) => (
+                  <>
+                    <code>{s.cron}</code>
+                    <small>{s.timezone}</small>
+                  </>
+                ),
+              },
+              { title: 'Next', cell: (s) => (s.paused ? <Status of="paused" /> : <Time at={s.nextTimes[0]} />) },
+              { title: 'Last result', cell: (s) => <LastResult of={s} /> },
+              actions((s) => <Actions of={s} />),
+            ]}
+          />
+        )}
+      </CursorPages>
+    </Card>
   );
 }
 

@@ -11,7 +11,7 @@ import { href, setParams, useParams, withQuery } from '../../lib/router';
 import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, Facts } from '../../ui/layout';
 import { actions, CursorPages, numeric, SearchTable, Table } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { PayloadView } from './messages';
@@ -76,7 +76,8 @@ function TimerQueues() {
 export function Timers() {
   const { queue, prefix } = useParams();
   return (
-    <Page
+    <Card
+      id="timers"
       title="Timers"
       about="Messages that will be pushed at a later time."
       actions={
@@ -87,8 +88,8 @@ export function Timers() {
         )
       }
     >
-      <Card>{queue ? <Pending key={queue} queue={queue} prefix={prefix} /> : <TimerQueues />}</Card>
-    </Page>
+      {queue ? <Pending key={queue} queue={queue} prefix={prefix} /> : <TimerQueues />}
+    </Card>
   );
 }
 
