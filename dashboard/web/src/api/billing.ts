@@ -1,15 +1,5 @@
 import { bytes, count } from '../lib/format';
-import type { Limits } from './control';
-
-/** Amounts of money are decimal strings. They are never converted to numbers, which would round them. */
-export interface Price {
-  currency: string;
-  monthly_fee?: string;
-  included_messages?: number;
-  per_million_messages?: string;
-  included_bytes?: number;
-  per_gib_month?: string;
-}
+import type { Limits, Price } from './control';
 
 export interface Offer {
   code: string;

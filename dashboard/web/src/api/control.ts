@@ -1,6 +1,5 @@
 // The parts of the types in wire/control*.go that the dashboard reads.
 import { withQuery } from '../lib/router';
-import type { Price } from './billing';
 import { api } from './client';
 import { path } from './http';
 
@@ -32,6 +31,16 @@ export interface Policies {
   modes: Modes;
   unbounded_retention: string;
   monthly_basis: string;
+}
+
+/** Amounts of money are decimal strings. They are never converted to numbers, which would round them. */
+export interface Price {
+  currency: string;
+  monthly_fee?: string;
+  included_messages?: number;
+  per_million_messages?: string;
+  included_bytes?: number;
+  per_gib_month?: string;
 }
 
 export interface Plan extends Policies {

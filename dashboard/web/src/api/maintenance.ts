@@ -1,7 +1,8 @@
 // The switches with which an operator pauses operations on a cell.
 import { sentence } from '../lib/format';
 import { api } from './client';
-import { useQuery } from './query';
+import { admin } from './control';
+import { slow, useQuery } from './query';
 import { standalone } from './session';
 
 export interface Maintenance extends Partial<Record<(typeof switches)[number]['name'], boolean>> {
@@ -40,6 +41,9 @@ async function loadFromBroker(url: string, signal: AbortSignal): Promise<Mainten
 }
 
 export const maintenanceInterval = 5000;
+
+export const useCellMaintenance = (cell?: string) =>
+  useQuery<Maintenance>(cell ? admin`/cells/${cell}/maintenance` : null, slow);
 
 /** What is paused for the current cluster. */
 export const useMaintenance = () =>

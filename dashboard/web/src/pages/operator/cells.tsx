@@ -1,6 +1,6 @@
 import { api } from '../../api/client';
 import { admin, type Broker, type Cell, type List } from '../../api/control';
-import { pausesOf, switches, type Maintenance } from '../../api/maintenance';
+import { pausesOf, switches, useCellMaintenance, type Maintenance } from '../../api/maintenance';
 import { live, slow, useQuery } from '../../api/query';
 import { count, sentence, sum } from '../../lib/format';
 import { useParams } from '../../lib/router';
@@ -46,9 +46,6 @@ export function CellStatus({ status, maintenance }: { status: string; maintenanc
     </span>
   );
 }
-
-export const useCellMaintenance = (cell?: string) =>
-  useQuery<Maintenance>(cell ? admin`/cells/${cell}/maintenance` : null, slow);
 
 const LiveStatus = ({ cell }: { cell: Cell }) => (
   <CellStatus status={cell.status} maintenance={useCellMaintenance(cell.slug).data} />

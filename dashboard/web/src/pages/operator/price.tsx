@@ -1,5 +1,4 @@
-import type { Price } from '../../api/billing';
-import type { Plan } from '../../api/control';
+import type { Plan, Price } from '../../api/control';
 import { amounts } from '../../lib/amounts';
 import { AmountInput, Checkbox, Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
