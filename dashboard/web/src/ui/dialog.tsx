@@ -110,7 +110,7 @@ export type Names = Record<string, string | null | undefined>;
 
 const scopes = {
   cluster: () => (standalone ? { Broker: location.host } : { Cluster: currentCluster()?.slug }),
-  organization: () => ({ Organization: session.get().me?.tenant_slug ?? currentCluster()?.tenant_slug }),
+  organization: () => ({ Organization: currentCluster()?.tenant_slug ?? session.get().me?.tenant_slug }),
   account: () => ({ Account: session.get().me?.email }),
   service: () => ({ Service: location.host }),
 } satisfies Record<string, () => Names>;

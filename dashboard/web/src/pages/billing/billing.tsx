@@ -7,7 +7,7 @@ import { openPaymentPage, useChosenPlan } from '../../api/payment';
 import { useQuery } from '../../api/query';
 import { currentCluster } from '../../api/session';
 import { sentence } from '../../lib/format';
-import { FormDialog, openDialog, Opens } from '../../ui/dialog';
+import { Confirm, openDialog, Opens } from '../../ui/dialog';
 import { Loaded, Notice } from '../../ui/feedback';
 import { Card, Page } from '../../ui/layout';
 import { SupportLink } from '../../ui/support';
@@ -88,10 +88,10 @@ function SwitchPlan({ from, to }: { from: Offer; to: Offer }) {
   const pays = preview.data?.payment_required;
   const choice = { plan: to.code };
   return (
-    <FormDialog
+    <Confirm
       title={`Switch to ${to.name}`}
       submit={pays ? 'Continue to payment' : 'Switch plan'}
-      wide
+scope="cluster" target={{ 'Current plan': from.name }} count="1 cluster" harmless wide
       disabled={!preview.data || (!!preview.data.obstacle && !pays)}
       onSubmit={() =>
         pays
@@ -127,7 +127,7 @@ function SwitchPlan({ from, to }: { from: Offer; to: Offer }) {
           </>
         )}
       </Loaded>
-    </FormDialog>
+    </Confirm>
   );
 }
 

@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import { invalid, toApiError } from '../../api/http';
 import { sentence } from '../../lib/format';
 import { parseDomain } from '../../lib/parse';
-import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
@@ -61,7 +61,7 @@ export function Domains() {
 }
 
 function RowActions({ of: domain }: { of: Domain }) {
-  const remove = () => api.delete(`${url}/${domain.name}`).then(() => 'Domain removed');
+  const subject = { scope: 'cluster', target: { Domain: domain.name }, count: '1 domain' } as const;
   return (
     <>
       {domain.status === 'pending' && (
@@ -70,15 +70,13 @@ function RowActions({ of: domain }: { of: Domain }) {
         </Opens>
       )}
       {domain.error && (
-        <Action label="Retry" run={() => verify(domain)} done="Certificate order scheduled">
+        <ConfirmButton label="Try again" {...subject} harmless run={() => verify(domain)} done="Certificate order scheduled">
           Orders the certificate again. Check first that {domain.name} points to this service.
-        </Action>
+        </ConfirmButton>
       )}
-      <Opens label="Remove" kind="danger">
-        <ConfirmDialog title="Remove domain" name={domain.name} onSubmit={remove}>
+      <ConfirmButton label="Remove" title="Remove domain" {...subject} typed={domain.name} run={() => api.delete(`${url}/${domain.name}`)} done="Domain removed">
           Clients that use this name lose access, and its certificate is deleted.
-        </ConfirmDialog>
-      </Opens>
+        </ConfirmButton>
     </>
   );
 }

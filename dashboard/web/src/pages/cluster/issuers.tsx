@@ -1,8 +1,10 @@
 import { ShieldCheck } from 'lucide-preact';
+import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { listAll, type Issuer } from '../../api/control';
 import { invalid, path } from '../../api/http';
-import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { readName } from '../../lib/names';
+import { Confirm, ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Checkbox, Choices, Input, TextArea, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
@@ -18,7 +20,11 @@ function restrictions({ rules }: Issuer) {
   return lines.length ? lines.map((line, i) => <small key={i}>{line}</small>) : <span class="muted">None</span>;
 }
 
-export function Issuers({ url }: { url: string }) {
+/** An operator's page names the tenant. Otherwise it is that of the selected cluster. */
+const identify = (issuer: Issuer, tenant?: string) =>
+  ({ scope: tenant ? 'service' : 'organization', target: { Tenant: tenant, Issuer: issuer.name } }) as const;
+
+export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
   return (
     <Card
       title="Token issuers"
@@ -57,17 +63,11 @@ export function Issuers({ url }: { url: string }) {
                 <EditIssuer url={url} issuer={i} />
               </Opens>
               <Opens label="Revoke tokens">
-                <RevokeTokens url={url + path`/${i.name}/revoke`} />
+                <RevokeTokens url={url + path`/${i.name}/revoke`} {...identify(i, tenant)} />
               </Opens>
-              <Opens label="Delete" kind="danger">
-                <ConfirmDialog
-                  title="Delete issuer"
-                  name={i.name}
-                  onSubmit={() => api.delete(url + path`/${i.name}`).then(() => 'Issuer deleted')}
-                >
-                  Its tokens stop working on all clusters of the tenant.
-                </ConfirmDialog>
-              </Opens>
+              <ConfirmButton label="Delete" title="Delete issuer" {...identify(i, tenant)} count="1 issuer" typed={i.name} run={() => api.delete(url + path`/${i.name}`)} done="Issuer deleted">
+Its tokens stop working on all clusters of the tenant.
+</ConfirmButton>
             </>
           )),
         ]}
@@ -118,16 +118,13 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
   );
 }
 
-function RevokeTokens({ url }: { url: string }) {
+function RevokeTokens({ url, ...issuer }: { url: string } & ReturnType<typeof identify>) {
+  const [subject, setSubject] = useState('');
   return (
-    <FormDialog
-      title="Revoke tokens"
-      submit="Revoke tokens"
-      danger
+    <Confirm title="Revoke tokens" {...issuer} count={`All tokens of ${subject || 'every subject'}`}
       onSubmit={(values) => api.post(url, { subject: values.optional('subject') }).then(() => 'Tokens revoked')}
     >
       <p>Tokens issued until now stop working. New ones are accepted.</p>
-      <Input name="subject" label="Subject" placeholder="Everyone" hint="The sub claim." />
-    </FormDialog>
+      <Input name="subject" label="Subject" placeholder="Everyone" hint="The sub claim." onInput={(e) => setSubject(readName(e.currentTarget.value))} /></Confirm>
   );
 }

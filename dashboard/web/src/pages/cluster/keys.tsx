@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import type { ApiKey, Key, KeyCreator, Limits } from '../../api/control';
 import { keyLimits, limitField, showLimit } from '../../api/limits';
 import { href, useParams, withQuery } from '../../lib/router';
-import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, ConfirmButton, Dialog, FormDialog, Opens, type Scope } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
 import { AmountInput, Choices, Fieldset, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -64,15 +64,14 @@ export const ExpiryInput = () => (
   <Input name="expires_at" label="Expires" type="datetime-local" hint="Leave empty for a key that does not expire." />
 );
 
-export function Revoke({ url, name }: { url: string; name: string }) {
-  return (
-    <Opens label="Revoke" kind="danger">
-      <ConfirmDialog title="Revoke key" name={name} onSubmit={() => api.delete(url).then(() => 'Key revoked')}>
-        Everything that uses this key loses access. This cannot be undone.
-      </ConfirmDialog>
-    </Opens>
-  );
-}
+/** Several keys can have the same name, as they do after a rotation. */
+const oneKey = (key: Key) => ({ target: { 'Key name': key.name, ID: key.public_id }, count: '1 key' });
+
+export const Revoke = ({ url, scope, of: key }: { url: string; scope: Scope; of: Key }) => (
+  <ConfirmButton label="Revoke" title="Revoke key" scope={scope} {...oneKey(key)} typed={key.name} run={() => api.delete(`${url}/${key.id}`)} done="Key revoked">
+    Everything that uses this key loses access. This cannot be undone.
+  </ConfirmButton>
+);
 
 export function Secret({ secret, command }: { secret: string; command: string }) {
   return (
@@ -153,7 +152,7 @@ export function Keys() {
                     <Opens label="Rotate">
                       <Rotate of={k} />
                     </Opens>
-                    <Revoke url={`${url}/${k.id}`} name={k.name} />
+                    <Revoke url={url} scope="cluster" of={k} />
                   </>
                 ),
             ),
@@ -246,16 +245,15 @@ function EditRestriction({ of: key }: { of: ApiKey }) {
     if (!key.only) throw new Error('Fill in at least one list.');
     // Deleting the last name looks like taking a right away, but grants all.
     return (
-      <FormDialog
+      <Confirm
         title="Remove the restriction?"
         submit="Allow all queues"
-        danger
+scope="cluster" {...oneKey(key)}
         onSubmit={() => patch({ unrestricted: true })}
       >
         <p>
-          With all lists empty, <strong>{key.name}</strong> can use every queue and KV namespace, within its scopes.
-        </p>
-      </FormDialog>
+          With all lists empty, this key can use every queue and KV namespace, within its scopes.
+        </p></Confirm>
     );
   }
   return (
@@ -269,14 +267,12 @@ function Rotate({ of: key }: { of: Key }) {
   const rotate = async (values: Values) =>
     reveal(await api.post(`${url}/${key.id}/rotate`, { overlap_s: values.number('overlap_s') }));
   return (
-    <FormDialog title={`Rotate ${key.name}`} submit="Rotate key" onSubmit={rotate}>
+    <Confirm title="Rotate key" scope="cluster" {...oneKey(key)} onSubmit={rotate}>
       <p>Creates a key with the same rights and a new secret.</p>
       <Select
         name="overlap_s"
         label="The old key stops working"
         initial={86400}
-        options={{ 0: 'Now', 3600: 'In 1 hour', 86400: 'In 1 day', 604800: 'In 7 days' }}
-      />
-    </FormDialog>
+        options={{ 0: 'Now', 3600: 'In 1 hour', 86400: 'In 1 day', 604800: 'In 7 days' }}/></Confirm>
   );
 }

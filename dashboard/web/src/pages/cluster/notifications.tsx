@@ -2,7 +2,7 @@ import { api } from '../../api/client';
 import { refresh, slow, useQuery } from '../../api/query';
 import { can, currentCluster, isClosed, session } from '../../api/session';
 import { plural } from '../../lib/format';
-import { Action } from '../../ui/dialog';
+import { ConfirmButton } from '../../ui/dialog';
 import { Loaded, Notice, toast } from '../../ui/feedback';
 import { Checkbox, Form, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -127,15 +127,16 @@ function Mutes({ findings }: { findings: Finding[] }) {
   );
 }
 
-function MuteButton({ of: { id, muted } }: { of: Finding }) {
+function MuteButton({ of: { id, text, muted } }: { of: Finding }) {
+const subject = { scope: 'cluster', target: { Finding: text }, count: '1 finding', harmless: true } as const;
   return muted ? (
-    <Action label="Unmute" run={() => api.patch(url, { unmute_finding: id })} done="Finding unmuted">
+    <ConfirmButton {...subject} label="Unmute" run={() => api.patch(url, { unmute_finding: id })} done="Finding unmuted">
       You get the next email about this finding.
-    </Action>
+    </ConfirmButton>
   ) : (
-    <Action label="Mute" run={() => api.patch(url, { mute_finding: id })} done="Finding muted">
+    <ConfirmButton {...subject} label="Mute" run={() => api.patch(url, { mute_finding: id })} done="Finding muted">
       You get no email about this finding until you unmute it, even if it grows or returns. A warning that becomes
       critical is still sent. Other people and webhooks are not affected.
-    </Action>
+    </ConfirmButton>
   );
 }

@@ -4,7 +4,7 @@ import { admin } from '../../api/control';
 import { live, useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { href, navigate, useParams } from '../../lib/router';
-import { Action, ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, ConfirmButton, Dialog, FormDialog, Opens, type Scope } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Choices, Fieldset, Input, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -44,6 +44,7 @@ interface Delivery {
 interface Owner {
   title: string;
   about: string;
+  scope: Scope;
   page: string;
   url: string;
   events: Record<string, string>;
@@ -52,6 +53,7 @@ interface Owner {
 const cluster: Owner = {
   title: 'Webhooks',
   about: "Send this cluster's problems and other events to Slack, or signed to your own service.",
+  scope: 'cluster',
   page: 'webhooks',
   url: '/api/console/webhooks',
   events: {
@@ -96,6 +98,7 @@ function readThresholds(values: Values) {
 const operator: Owner = {
   title: 'Operator webhooks',
   about: 'Signed notifications about all clusters, operator keys and shared certificates.',
+  scope: 'service',
   page: 'admin/webhooks',
   url: admin`/webhooks`,
   events: { ...cluster.events, 'cluster.deleted': 'A deletion has finished' },
@@ -201,7 +204,7 @@ function Detail({ owner }: { owner: Owner }) {
         {({ active }) => (
           <>
             {!active && <Notice tone="warn">This webhook is disabled and receives no events.</Notice>}
-            <Deliveries url={`${url}/deliveries`} />
+            <Deliveries url={`${url}/deliveries`} scope={owner.scope} />
           </>
         )}
       </Loaded>
@@ -211,45 +214,38 @@ function Detail({ owner }: { owner: Owner }) {
 
 function Buttons({ owner, hook }: { owner: Owner; hook: Webhook }) {
   const url = `${owner.url}/${hook.id}`;
-  async function remove() {
-    await api.delete(url);
-    navigate(href(owner.page));
-    return 'Webhook deleted';
-  }
+  const subject = { scope: owner.scope, target: { Webhook: hook.url }, count: '1 webhook' };
+  const remove = () => api.delete(url).then(() => navigate(href(owner.page)));
   return (
     <>
-      <Action label="Send test" run={() => api.post(`${url}/test`)} done="Test event queued">
+      <ConfirmButton label="Send test" {...subject} harmless run={() => api.post(`${url}/test`)} done="Test event queued">
         Sends an event of type webhook.test.
-      </Action>
+      </ConfirmButton>
       <Opens label="Edit">
         <Editor owner={owner} hook={hook} />
       </Opens>
-      <Action
+      <ConfirmButton {...subject} harmless={!hook.active}
         label={hook.active ? 'Disable' : 'Enable'}
         run={() => api.patch(url, { active: !hook.active })}
         done="Webhook saved"
       >
         While a webhook is disabled, its pending deliveries wait and new events are not recorded.
-      </Action>
+      </ConfirmButton>
       <Opens label="Rotate secret">
-        <FormDialog
-          title="Rotate secret"
+        <Confirm {...subject} title="Rotate secret"
           submit="Rotate"
           onSubmit={() => api.post<Webhook>(`${url}/rotate`).then(reveal)}
         >
-          <p>For 24 hours, requests are signed with both the new secret and the current one.</p>
-        </FormDialog>
+          <p>For 24 hours, requests are signed with both the new secret and the current one.</p></Confirm>
       </Opens>
-      <Opens label="Delete" kind="danger">
-        <ConfirmDialog title="Delete webhook" name="delete" onSubmit={remove}>
+      <ConfirmButton label="Delete" title="Delete webhook" {...subject} typed="delete" run={remove} done="Webhook deleted">
           This also deletes its pending deliveries and its log.
-        </ConfirmDialog>
-      </Opens>
+        </ConfirmButton>
     </>
   );
 }
 
-function Deliveries({ url }: { url: string }) {
+function Deliveries({ url, scope }: { url: string; scope: Scope }) {
   return (
     <Card title="Deliveries" about="Failed requests are retried for about a day. The log is kept for 30 days.">
       <ListTable<Delivery>
@@ -269,9 +265,9 @@ function Deliveries({ url }: { url: string }) {
               <Opens label="Inspect">
                 <Attempts of={d} />
               </Opens>
-              <Action label="Resend" run={() => api.post(`${url}/${d.id}/resend`)} done="Delivery queued">
+              <ConfirmButton label="Resend" scope={scope} target={{ Event: d.type, ID: d.id }} count="1 delivery" harmless run={() => api.post(`${url}/${d.id}/resend`)} done="Delivery queued">
                 Sends this event again with the same webhook-id.
-              </Action>
+              </ConfirmButton>
             </>
           )),
         ]}

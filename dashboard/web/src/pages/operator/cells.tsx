@@ -2,9 +2,9 @@ import { api } from '../../api/client';
 import { admin, type Broker, type Cell, type List } from '../../api/control';
 import { pausesOf, switches, useCellMaintenance, type Maintenance } from '../../api/maintenance';
 import { live, slow, useQuery } from '../../api/query';
-import { count, sentence, sum } from '../../lib/format';
+import { count, plural, sentence, sum } from '../../lib/format';
 import { useParams } from '../../lib/router';
-import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -193,7 +193,7 @@ export function CellDetail() {
             </Card>
             <Brokers url={`${url}/brokers`} />
             <Capacity cell={c} />
-            <Switches url={`${url}/maintenance`} />
+            <Switches url={`${url}/maintenance`} cell={c} />
             <Card title="Clusters">
               <ClusterList filter={{ cell: id }} />
             </Card>
@@ -238,7 +238,7 @@ function Brokers({ url }: { url: string }) {
   );
 }
 
-function Switches({ url }: { url: string }) {
+function Switches({ url, cell }: { url: string; cell: Cell }) {
   return (
     <Card title="Maintenance" about="Affects every cluster of the cell.">
       <Loaded query={useQuery<Maintenance>(url, slow)}>
@@ -252,13 +252,13 @@ function Switches({ url }: { url: string }) {
               { title: 'State', cell: (s) => <Status of={paused[s.name] ? 'paused' : 'active'} /> },
               { title: 'While paused', kind: 'wrap', cell: (s) => s.effect },
               actions(({ name, noun, effect }) => (
-                <Action
+                <ConfirmButton scope="service" target={{ Cell: cell.slug }} count={plural(cell.clusters, 'cluster')} harmless={paused[name]}
                   label={`${paused[name] ? 'Resume' : 'Pause'} ${noun}`}
                   run={() => api.put(url, { [name]: !paused[name] })}
                   done={`${sentence(noun)} ${paused[name] ? 'resumed' : 'paused'}`}
                 >
                   {!paused[name] && effect} This affects every cluster of the cell.
-                </Action>
+                </ConfirmButton>
               )),
             ]}
           />

@@ -2,7 +2,7 @@ import { useMemo, useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { admin, type Cluster } from '../../api/control';
 import { useQuery } from '../../api/query';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, Opens } from '../../ui/dialog';
 import { Loaded, Notice } from '../../ui/feedback';
 import { PlanPreview } from './plan-preview';
 import { PlanSelect } from './plans';
@@ -22,9 +22,8 @@ function ChangePlan({ slug }: { slug: string }) {
   const patch = useMemo(() => ({ plan }), [plan]);
   const changed = !!plan && plan !== query.data?.plan;
   return (
-    <FormDialog
-      title={`Change the plan of ${slug}`}
-      submit="Change plan"
+    <Confirm
+      title="Change plan" scope="service" target={{ Cluster: slug }} count="1 cluster" harmless
       wide
       disabled={!changed || previewed !== patch}
       onSubmit={() => api.patch(url, patch, query.data).then(() => 'Plan changed')}
@@ -44,6 +43,6 @@ function ChangePlan({ slug }: { slug: string }) {
         )}
       </Loaded>
       {changed && <PlanPreview key={plan} url={`${url}/preview`} patch={patch} onSettled={setPreviewed} />}
-    </FormDialog>
+    </Confirm>
   );
 }

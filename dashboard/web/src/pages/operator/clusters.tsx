@@ -6,7 +6,7 @@ import { useCellMaintenance } from '../../api/maintenance';
 import { useQuery } from '../../api/query';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams, withQuery, type Params } from '../../lib/router';
-import { FormDialog, openDialog, Opens } from '../../ui/dialog';
+import { Confirm, FormDialog, openDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, Form, Input, type Values } from '../../ui/form';
 import { Card, Facts, Page, Segmented } from '../../ui/layout';
@@ -217,15 +217,14 @@ function Overrides({ url, cluster }: { url: string; cluster: Cluster }) {
     const { limits: overrides, ...policies } = next;
     const patch = { overrides, ...policies };
     openDialog(
-      <FormDialog
-        title="Review changes"
+      <Confirm title="Review changes" scope="service" target={{ Cluster: cluster.slug }} count="1 cluster" harmless
         submit="Save overrides"
         wide
         onSubmit={() => api.patch(url, patch, cluster).then(() => 'Overrides saved')}
       >
         <Changes of={differences(describeSettings(current, 'overrides'), describeSettings(next, 'overrides'))} />
         <PlanPreview url={`${url}/preview`} patch={patch} />
-      </FormDialog>,
+      </Confirm>,
     );
   }
   return (

@@ -51,7 +51,7 @@ export function OperatorKeys() {
           url={url}
           columns={[
             ...keyColumns,
-            actions((k) => k.status === 'active' && <Revoke url={`${url}/${k.id}`} name={k.name} />),
+            actions((k) => k.status === 'active' && <Revoke url={url} scope="service" of={k} />),
           ]}
         />
       </Card>

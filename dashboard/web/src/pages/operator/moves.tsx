@@ -3,10 +3,10 @@ import { admin, listAll, type Cell } from '../../api/control';
 import { live, useQuery } from '../../api/query';
 import { bytes, count, sentence } from '../../lib/format';
 import { href, navigate } from '../../lib/router';
-import { Action, FormDialog } from '../../ui/dialog';
+import { Confirm, ConfirmButton, FormDialog } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Checkbox, Select, type Values } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { Meter, Status, Time } from '../../ui/values';
@@ -83,9 +83,9 @@ export function Moves() {
             actions(
               (m) =>
                 (m.state === 'queued' || m.state === 'copying') && (
-                  <Action label="Cancel job" run={() => api.post(admin`/moves/${m.id}/cancel`)} done="Job cancelled">
-                    The cluster {m.cluster} stays as it is, and what was copied is deleted.
-                  </Action>
+                  <ConfirmButton label="Cancel job" dismiss="Keep job" scope="service" target={{ Cluster: m.cluster }} count={`1 ${m.kind}`} run={() => api.post(admin`/moves/${m.id}/cancel`)} done="Job cancelled">
+                    The cluster stays as it is, and what was copied is deleted.
+                  </ConfirmButton>
                 ),
             ),
           ]}
@@ -112,17 +112,9 @@ export function MoveDialog({ cluster, from }: { cluster: string; from: string })
       return 'Move started';
     }
     return (
-      <FormDialog title={`Move ${cluster}`} submit="Start move" onSubmit={start}>
-        <Facts
-          of={{
-            From: plan.from,
-            To: plan.to,
-            Size: bytes(plan.bytes),
-            'Estimated pause': `${count(plan.pause_ms)} ms`,
-          }}
-        />
-        <Notice tone="warn">Messages in ephemeral queues are lost. Everything else comes along.</Notice>
-      </FormDialog>
+      <Confirm title="Start move" scope="service" target={{ Cluster: cluster, From: plan.from, To: plan.to }} count={`1 cluster of ${bytes(plan.bytes)}`} onSubmit={start}>
+<p>Estimated pause: {count(plan.pause_ms)} ms.</p>
+        <Notice tone="warn">Messages in ephemeral queues are lost. Everything else comes along.</Notice></Confirm>
     );
   }
   return (

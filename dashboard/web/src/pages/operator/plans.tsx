@@ -7,8 +7,8 @@ import { planLimits, showLimit } from '../../api/limits';
 import { useQuery } from '../../api/query';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
-import { FormDialog, openDialog } from '../../ui/dialog';
-import { Loaded, Notice, toast } from '../../ui/feedback';
+import { Confirm, openDialog } from '../../ui/dialog';
+import { Loaded, toast } from '../../ui/feedback';
 import { Checkbox, Choices, Form, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
@@ -178,16 +178,15 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
     }
     const patch = { ...draft, replace_price: true }; // an emptied field is left out of the price
     openDialog(
-      <FormDialog
+      <Confirm
         title="Review changes"
-        submit="Save plan"
+        submit="Save plan" scope="service" target={{ Plan: code }} count={plural(existing.clusters, 'cluster')} harmless
         wide
         onSubmit={() => api.patch(admin`/plans/${code}`, patch, existing).then(() => 'Plan saved')}
       >
         <Changes of={differences(describe(existing), describe(draft))} />
-        <Notice>This applies to {plural(existing.clusters, 'cluster')} at once.</Notice>
         <PlanPreview url={admin`/plans/${code}/preview`} patch={patch} />
-      </FormDialog>,
+      </Confirm>,
     );
   }
   return (

@@ -3,9 +3,9 @@ import type { RenderableProps } from 'preact';
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { admin } from '../../api/control';
-import { sentence } from '../../lib/format';
+import { plural, sentence } from '../../lib/format';
 import { href, navigate } from '../../lib/router';
-import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
 import { Input, Select } from '../../ui/form';
 import { Time } from '../../ui/values';
@@ -15,7 +15,15 @@ import { useRightsPreview } from '../organization/rights';
 interface Resource {
   kind: 'plan' | 'tenant' | 'cluster' | 'cell' | 'user';
   id: string;
+  /** How many clusters a tenant has. */
+  clusters?: number;
 }
+
+const identify = ({ kind, id, clusters }: Resource) => ({
+  scope: 'service' as const,
+  target: { [sentence(kind)]: id },
+  count: `1 ${kind}${clusters ? ` with ${plural(clusters, 'cluster')}` : ''}`,
+});
 
 export const cellClasses = { shared: 'Shared', dedicated: 'Dedicated' };
 
@@ -33,7 +41,8 @@ export const DeleteResource = (props: RenderableProps<Resource>) => (
   </Opens>
 );
 
-function DeleteResourceDialog({ kind, id, children }: RenderableProps<Resource>) {
+function DeleteResourceDialog({ children, ...resource }: RenderableProps<Resource>) {
+const { kind, id } = resource;
   const url = admin`/${kind}s/${id}`;
   const preview = useRightsPreview(deletionPreview(url));
   async function remove() {
@@ -43,15 +52,13 @@ function DeleteResourceDialog({ kind, id, children }: RenderableProps<Resource>)
     return job ? 'Deletion started' : `${sentence(kind)} deleted`;
   }
   return (
-    <ConfirmDialog
+    <Confirm
       title={`Delete ${kind}`}
-      name={id}
-      notice={preview.notice}
+      {...identify(resource)} typed={id}
       disabled={preview.pending}
       onSubmit={remove}
     >
-      {children}
-    </ConfirmDialog>
+      <p>{children}</p>{preview.notice}</Confirm>
   );
 }
 
@@ -64,13 +71,12 @@ const statuses: Record<string, string> = {
   suspended: 'Every request gets 403.',
 };
 
-export function StatusDialog({ kind, id, current, reason }: Resource & { current: string; reason?: string }) {
+export function StatusDialog({ current, reason, ...resource }: Resource & { current: string; reason?: string }) {
+const { kind, id } = resource;
   const [status, setStatus] = useState(current);
   const names = Object.keys(statuses).filter((name) => kind === 'tenant' || name !== 'grace');
   return (
-    <FormDialog
-      title={`Status of ${id}`}
-      submit="Change status"
+    <Confirm title="Change status" {...identify(resource)} harmless={status === 'active'}
       onSubmit={(values) =>
         api.put(admin`/${kind}s/${id}/status`, { status, reason: values.text('reason') }).then(() => 'Status changed')
       }
@@ -86,7 +92,7 @@ export function StatusDialog({ kind, id, current, reason }: Resource & { current
       {status !== 'active' && (
         <Input name="reason" label="Reason" initial={reason} hint={`Shown to the ${kind}'s users.`} />
       )}
-    </FormDialog>
+    </Confirm>
   );
 }
 

@@ -5,8 +5,9 @@ import { admin, listAll, type Cluster, type Tenant } from '../../api/control';
 import { invalid, toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
 import { session } from '../../api/session';
+import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
-import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Checkbox, Input, Select, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -160,12 +161,12 @@ export function TenantDetail() {
               </FormDialog>
             </Opens>
             <Opens label="Change status">
-              <StatusDialog kind="tenant" id={id} current={tenant.status} reason={tenant.status_reason} />
+              <StatusDialog kind="tenant" id={id} clusters={tenant.clusters} current={tenant.status} reason={tenant.status_reason} />
             </Opens>
-            <Action label="Revoke all tokens" run={() => api.post(`${url}/tokens/revoke`)} done="Tokens revoked">
+            <ConfirmButton label="Revoke all tokens" scope="service" target={{ Tenant: id }} count={`All tokens of ${plural(tenant.clusters, 'cluster')}`} run={() => api.post(`${url}/tokens/revoke`)} done="Tokens revoked">
               Tokens issued for this tenant until now stop working. API keys are not affected.
-            </Action>
-            <DeleteResource kind="tenant" id={id}>
+            </ConfirmButton>
+            <DeleteResource kind="tenant" id={id} clusters={tenant.clusters}>
               This permanently deletes the tenant with all its clusters, messages, keys and users.
             </DeleteResource>
           </>
@@ -197,7 +198,7 @@ export function TenantDetail() {
             </Card>
             <Owners tenant={url} />
             {session.get().me?.billing && <BillingRole tenant={url} />}
-            <Issuers url={`${url}/issuers`} />
+            <Issuers url={`${url}/issuers`} tenant={id} />
           </>
         )}
       </Loaded>
