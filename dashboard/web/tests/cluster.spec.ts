@@ -9,6 +9,7 @@ test('create, limit, rotate and revoke a key, and find it in the audit log', asy
   await ui.dialog.getByText('Expiry, networks and limits').click();
   await ui.submit('Create key', {
     Name: 'reports',
+    Custom: true,
     read: true,
     Expires: '2099-01-01T00:00',
     'Allowed networks': 'nowhere',
@@ -45,7 +46,7 @@ test('restrict a key and an issuer rule to some queues', async ({ ui, server }) 
   await ui.open('keys');
   await ui.click('New key');
   await ui.dialog.getByText('Restrict to some queues').click();
-  await ui.submit('Create key', { Name: 'billing', keys: true, 'Push to': 'invoices\nbill*ing' });
+  await ui.submit('Create key', { Name: 'billing', Custom: true, keys: true, 'Push to': 'invoices\nbill*ing' });
   await expect(ui.field('Push to')).toBeFocused();
   await ui.expectAccessible();
   await ui.submit('Create key', { 'Push to': 'invoices billing.*' });
@@ -164,7 +165,7 @@ test('the buttons of a key cover no column in a narrow window', async ({ visitor
   await startSession(ui, server, email, password);
   await ui.open('keys');
   await ui.click('New key');
-  await ui.submit('Create key', { Name: 'checkout-service', 'read:payload': true });
+  await ui.submit('Create key', { Name: 'checkout-service', Custom: true, 'read:payload': true });
   await ui.take('Key');
   sql(server, `UPDATE queengate.api_keys SET last_used_at = '2020-05-28 22:48:48Z' WHERE name = 'checkout-service'`);
   await ui.page.reload();
@@ -185,7 +186,7 @@ test('removing a member leads to their keys, or revokes them @long', async ({ ui
   await ui.open('keys');
   await ui.click('New key');
   await ui.expectUsableEverywhere();
-  await ui.submit('Create key', { Name: 'collector', produce: false, consume: false, 'audit:tenant': true });
+  await ui.submit('Create key', { Name: 'collector', Custom: true, produce: false, consume: false, 'audit:tenant': true });
   expect(await ui.take('Command')).toContain('/api/console/audit');
 
   await operator.open('members', { cluster: slug });

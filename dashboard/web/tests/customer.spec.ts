@@ -92,7 +92,7 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
         await ada.save('Create cluster', { Name: 'staging' });
         await ada.page.waitForURL(new RegExp(`start\\?cluster=${staging}`));
         await ada.click('New key');
-        await ada.submit('Create key', { Name: 'app', produce: true, consume: true });
+        await ada.submit('Create key', { Name: 'app' });
         const secret = /qk_[\w-]+/.exec(await ada.take('Command'))?.[0];
         return new Tenant(staging, founder, client(`${baseURL}/api/v1`, secret));
       });

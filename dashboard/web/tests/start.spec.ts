@@ -33,8 +33,7 @@ async function expectMessage(command: string, cwd: string, env: NodeJS.ProcessEn
 test('the getting-started examples run as shown, in every language', async ({ ui, tenant }, info) => {
   await ui.open('start');
   await ui.click('New key');
-  for (const scope of ['produce', 'consume', 'read', 'admin'])
-    await expect(ui.dialog.locator(`input[value="${scope}"]`)).toBeChecked();
+  await expect(ui.field('Full queue access')).toBeChecked();
   await ui.submit('Create key', { Name: 'snippets' });
   const key = await ui.take('Key');
   await expect(ui.field('Kafka settings')).toContainText(key);

@@ -272,6 +272,7 @@ export function Select(props: FieldProps & { options: Record<string, string>; on
 }
 
 export function Checkbox({
+  type = 'checkbox',
   name,
   value = 'on',
   label,
@@ -279,6 +280,7 @@ export function Checkbox({
   initial,
   onChange,
 }: {
+  type?: 'checkbox' | 'radio';
   name: string;
   value?: string;
   label: string;
@@ -290,7 +292,7 @@ export function Checkbox({
   return (
     <div class="checkbox">
       <input
-        type="checkbox"
+        type={type}
         id={id}
         name={name}
         value={value}

@@ -5,29 +5,16 @@ import { keyLimits, limitField, showLimit } from '../../api/limits';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Confirm, ConfirmButton, Dialog, FormDialog, Opens, type Scope } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
-import { AmountInput, Choices, Fieldset, Input, Select, type Values } from '../../ui/form';
+import { AmountInput, Fieldset, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
 import { Badge, Badges, Code, Status, Time } from '../../ui/values';
 import { describeRestriction, readRestriction, RestrictionFields } from './restrictions';
+import { readScopes, ScopeFields, type Preset } from './scopes';
 import { firstCommand } from './snippets';
 
 const url = '/api/console/keys';
-
-const scopes = {
-  produce: 'Push messages',
-  consume: 'Pop and acknowledge',
-  read: 'List queues and statistics',
-  'read:payload': 'Also read payloads',
-  admin: 'Configure and delete queues',
-  keys: 'Manage keys that have no more rights than this one',
-  webhooks: "Manage the cluster's webhooks",
-  audit: "Read the cluster's audit log",
-  'audit:tenant': 'Also read logins and the entries of all other clusters',
-  usage: "Read the cluster's usage",
-  billing: 'Read the costs and statements of all clusters',
-};
 
 /** The scopes of a key that can be restricted to some queues. */
 const restrictable = ['produce', 'consume', 'read', 'read:payload', 'keys'];
@@ -183,15 +170,15 @@ const readLimits = (values: Values) =>
   Object.fromEntries(keyLimits.map((l) => [l.field, values.amount(l.field) ?? null]));
 
 interface NewKeyProps {
-  initialScopes?: string[];
+  preset?: Preset;
   onCreated?: (secret?: string) => void;
 }
 
-export function NewKeyButton({ initialScopes = ['produce', 'consume'], onCreated }: NewKeyProps) {
+export function NewKeyButton({ preset, onCreated }: NewKeyProps) {
   async function create(values: Values) {
     const created = await api.post<ApiKey>(url, {
       name: values.text('name'),
-      scopes: values.checked('scopes'),
+      scopes: readScopes(values),
       only: readRestriction(values),
       expires_at: values.optional('expires_at'),
       allowed_cidrs: values.list('allowed_cidrs'),
@@ -204,7 +191,7 @@ export function NewKeyButton({ initialScopes = ['produce', 'consume'], onCreated
     <Opens label="New key" kind="create">
       <FormDialog title="New API key" submit="Create key" onSubmit={create}>
         <Input name="name" label="Name" required placeholder="checkout-service" />
-        <Choices name="scopes" legend="Scopes" options={scopes} initial={initialScopes} />
+        <ScopeFields initial={preset} />
         <details>
           <summary>Restrict to some queues</summary>
           <RestrictionFields />

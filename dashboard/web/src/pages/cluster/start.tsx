@@ -114,14 +114,8 @@ export function GettingStarted() {
       ) : (
         <Card
           title="1. Get an API key"
-          about={
-            can('admin')
-              ? 'The examples here and in the manual need the scopes produce, consume, read and admin.'
-              : 'Ask an admin of this cluster for a key.'
-          }
-          actions={
-            can('admin') && <NewKeyButton initialScopes={['produce', 'consume', 'read', 'admin']} onCreated={setKey} />
-          }
+          about={`The examples here and in the manual need a key with “Full queue access”.${can('admin') ? '' : ' Ask an admin of this cluster for one.'}`}
+          actions={can('admin') && <NewKeyButton preset="Full queue access" onCreated={setKey} />}
         >
           <Code label="Environment" text={environment(key)} />
         </Card>
