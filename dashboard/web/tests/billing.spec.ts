@@ -6,7 +6,7 @@ import { client, freeAddress, setBillingClock, sql, withServer } from './support
 
 test('without prices, billing and sign-up are hidden @long', async ({ ui, operator }) => {
   await ui.open('usage');
-  await ui.expectTitle('Usage');
+  await ui.expectTitle('Plan and usage');
   await expect(ui.page.getByRole('link', { name: 'Billing' })).toHaveCount(0);
   await operator.open('admin/usage');
   await operator.expectTitle('Usage report');

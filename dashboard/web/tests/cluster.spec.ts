@@ -186,7 +186,13 @@ test('removing a member leads to their keys, or revokes them @long', async ({ ui
   await ui.open('keys');
   await ui.click('New key');
   await ui.expectUsableEverywhere();
-  await ui.submit('Create key', { Name: 'collector', Custom: true, produce: false, consume: false, 'audit:tenant': true });
+  await ui.submit('Create key', {
+    Name: 'collector',
+    Custom: true,
+    produce: false,
+    consume: false,
+    'audit:tenant': true,
+  });
   expect(await ui.take('Command')).toContain('/api/console/audit');
 
   await operator.open('members', { cluster: slug });

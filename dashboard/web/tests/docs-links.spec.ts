@@ -21,7 +21,7 @@ test('pages, findings, empty lists, errors and refusals link to the manual', asy
   await ui.go('Key-value store');
   await expectLink(ui.main, 'Guide', '/docs/guides/kv');
   await expectLink(ui.main, 'Read the guide', '/docs/guides/kv');
-  await ui.go('Plan and usage', 'Refusals');
+  await ui.go('Plan and usage');
   await expectLink(ui.main, 'invalid_request', '/docs/reference/errors#invalid_request');
 
   await ui.logOut();

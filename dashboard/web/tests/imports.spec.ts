@@ -9,7 +9,10 @@ test('no module imports itself through others, not even for types', () => {
   const imports = new Map<string, string[]>();
   for (const file of readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((f) => /\.tsx?$/.test(f))) {
     const paths = readFileSync(join(source, file), 'utf8').match(/(?<=(?:from |import[ (])')\.[^']+/g) ?? [];
-    imports.set(file.replace(/\.tsx?$/, ''), paths.map((path) => join(dirname(file), path)));
+    imports.set(
+      file.replace(/\.tsx?$/, ''),
+      paths.map((path) => join(dirname(file), path)),
+    );
   }
   const cycles: string[] = [];
   const visited = new Set<string>();
@@ -21,5 +24,8 @@ test('no module imports itself through others, not even for types', () => {
   }
   visit('main', []);
   expect(cycles).toEqual([]);
-  expect([...imports.keys()].filter((module) => !visited.has(module)), 'unused modules').toEqual([]);
+  expect(
+    [...imports.keys()].filter((module) => !visited.has(module)),
+    'unused modules',
+  ).toEqual([]);
 });

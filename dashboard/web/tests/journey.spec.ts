@@ -51,7 +51,7 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
     expect(Array.from({ length: 4 }, push)).toEqual([201, 201, 429, 429]);
     await admin.go('Overview');
     await admin.follow('Message rate limit: 2 requests refused');
-    await expect(admin.row(/^Message rate/)).toContainText(/3 of a burst of 3.*Last refused/);
+    await expect(admin.row(/^Message rate(?! limit)/)).toContainText(/3 of a burst of 3.*Last refused/);
     await expect(admin.main.locator('.notice')).toHaveCount(0);
   });
 
@@ -60,7 +60,7 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
     await operator.follow('Overrides and shadow mode');
     await operator.submit('Review changes', { 'Message rate': '1000', 'Message burst': '2000' });
     await operator.save('Save overrides');
-    await expect(admin.row(/^Message rate/)).toContainText('1,000/s Override');
+    await expect(admin.row(/^Message rate(?! limit)/)).toContainText('1,000/s Override');
     expect(Array.from({ length: 5 }, push)).toEqual(Array(5).fill(201));
   });
 });

@@ -182,7 +182,7 @@ test('an owner requires a second factor, and a member enrols @long', async ({ ui
   await ui.expectUsableEverywhere();
   await enrol(ui);
   await ui.click('Open the dashboard');
-  await ui.expectTitle('Limits');
+  await ui.expectTitle('Plan and usage');
 });
 
 test('single sign-on and mailed links @long', async ({ visitor: ui }) => {
@@ -236,7 +236,7 @@ test('single sign-on and mailed links @long', async ({ visitor: ui }) => {
       await ui.page.goto(`${server.gateway_url}/dashboard/limits`);
       await ui.follow('Continue with Example ID');
       await ui.submit('Log in', code);
-      await ui.expectTitle('Limits');
+      await ui.expectTitle('Plan and usage');
       await ui.page.close();
     },
     address,

@@ -112,7 +112,7 @@ test('cells, maintenance and spool depth @long', async ({ operator: ui, server, 
   await ui.click('Close');
   await server.admin('PATCH', '/cells/local', { capacity_bytes: 0 });
 
-  await ui.go('Cells');
+  await ui.go('System');
   await expect(ui.row('local')).toContainText(/GiB.*MiB/);
   await ui.click('New cell');
   await ui.save('Save', { Slug: 'spare', 'Broker addresses': server.broker_url, Class: ['dedicated'] });

@@ -43,29 +43,20 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     'Getting started': ['1 message stored'],
     Queues: [markup, [markup, markup], ['Jobs', 'No waiting jobs'], ['Dead', 'Replay'], ['Options', 'Lease time']],
     'Consumer groups': [markup, [markup, markup]],
-    Messages: [markup, [markup, JSON.stringify(markup)]],
-    'Dead letters': [markup, [markup, 'Common errors']],
     Traces: [markup, [markup, JSON.stringify(markup)]],
-    Schedules: ['No schedules'],
-    Timers: ['No pending timers'],
+    'Schedules and timers': ['No pending timers'],
     'Key-value store': ['carts', ['carts', markup]],
-    Streams: ['No stream queries'],
     'Ephemeral queues': [markup, [markup, 'Pending']],
-    Limits: ['Unlimited: Request rate'],
-    Usage: ['Peak storage'],
-    Refusals: ['No refusals in the last 24 hours'],
+    'Plan and usage': ['Unlimited: Request rate', ['Table', 'Peak storage']],
     'API keys': [markup],
     Members: [markup],
-    Domains: ['domain'],
-    Webhooks: ['No webhooks yet'],
     Notifications: ['Problems in my clusters'],
     'Audit log': ['Details'],
     Settings: [markup],
   };
   const operatorPages: Tour = {
     'Service overview': ['Traffic per cell'],
-    System: ['Not configured'],
-    Cells: ['ready', [cell, 'Spool depth']],
+    System: ['Not configured', [cell, 'Spool depth']],
     Moves: ['Clusters that move to another cell'],
     Tenants: [markup, [slug, markup]],
     Clusters: [slug, [slug, 'sets no limits'], ['Overrides and shadow mode', 'Policies']],
@@ -84,6 +75,14 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     await ui.expectUsableEverywhere();
   }
 
+  async function explore([shows, ...deeper]: Tour[string]) {
+    await check(shows);
+    for (const [link, shows] of deeper) {
+      await ui.follow(link);
+      await check(shows);
+    }
+  }
+
   async function visit(tour: Tour) {
     await expect(ui.sidebar.getByRole('link').first()).toHaveText(Object.keys(tour)[0] ?? '');
     const visited: string[] = [];
@@ -93,15 +92,10 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
       const tabs = await ui.tabs.getByRole('link').allInnerTexts();
       for (const tab of tabs.length ? tabs : [undefined]) {
         const name = tab ?? entry;
-        const [shows, ...deeper] = tour[name] ?? [name];
         visited.push(name);
         await test.step(name, async () => {
           await ui.go(entry, tab);
-          await check(shows);
-          for (const [link, shows] of deeper) {
-            await ui.follow(link);
-            await check(shows);
-          }
+          await explore(tour[name] ?? [name]);
         });
       }
     }
@@ -114,7 +108,15 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
   await visit(operatorPages);
   await ui.enter('Cluster');
   await visit(clusterPages);
-  await ui.go('Messages', 'Dead letters');
+  const hiddenPages: Tour = {
+    streams: ['No stream queries'],
+    messages: [markup, [markup, JSON.stringify(markup)]],
+    'dead-letters': [markup, [markup, 'Common errors']],
+  };
+  for (const [path, steps] of Object.entries(hiddenPages)) {
+    await ui.open(path, { cluster: slug });
+    await explore(steps);
+  }
   await ui.click('Inspect');
   await check(JSON.stringify(markup));
 });
@@ -150,6 +152,6 @@ test('keyboard, history, theme and phone menu', async ({ ui }) => {
   await page.setViewportSize({ width: 375, height: 700 });
   await page.getByRole('button', { name: 'Menu' }).click();
   await ui.go('Plan and usage');
-  await ui.expectTitle('Limits');
+  await ui.expectTitle('Plan and usage');
   await expect(ui.sidebar).toBeHidden();
 });

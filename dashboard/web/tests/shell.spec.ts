@@ -29,7 +29,7 @@ test('every link fits a small laptop, and the search finds the rest', async ({ o
   await ui.expectTitle('Queues');
   for (const [text, title] of Object.entries({
     'API K': 'API keys',
-    timers: 'Timers',
+    traces: 'Traces',
     rder: 'orders',
     [tenant.slug]: tenant.slug,
   })) {
@@ -53,7 +53,7 @@ test('long names are shown whole, and leave the buttons in view', async ({ ui, t
   expect(await ui.main.getByRole('cell').evaluateAll(clipped)).toBe(0);
   await ui.follow(names[0] ?? '');
   await expect(ui.main.getByRole('button', { name: 'Push message' })).toBeInViewport({ ratio: 1 });
-  await ui.go('Messages', 'Dead letters');
+  await ui.open('dead-letters');
   const inspect = ui.main.getByRole('button', { name: 'Inspect' }).first();
   await expect(inspect).toBeVisible();
   await ui.main.getByRole('heading', { name: 'Most dead letters' }).hover();

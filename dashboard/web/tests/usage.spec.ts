@@ -7,10 +7,14 @@ test('see usage against the allowance, split it and export it', async ({ ui, ten
   await tenant.push('orders', 70);
   await tenant.consume('orders', 'billing', 3);
   await ui.open('usage');
-  await expect(ui.stat('Messages this month')).toHaveText('70');
-  await expect(ui.stat('Monthly allowance')).toHaveText('1,000');
+  await expect(ui.main).toContainText('70 messages this month');
+  await expect(ui.row('Monthly messages').locator('[data-label=Allowed]')).toHaveText('1,000');
   await ui.follow('Months');
   await expect(ui.main.getByRole('img', { name: 'Latest: Stored 70, Delivered 3' })).toBeVisible();
+  await ui.follow('Requests');
+  await expect(ui.main.getByRole('img', { name: /Served [1-9]/ })).toBeVisible();
+  await ui.open('usage', { by: 'key' }); // a link without a view opens the table
+  await ui.follow('Total');
   await ui.follow('By operation');
   await expect(ui.row('push').locator('[data-label=Stored]')).toHaveText('70');
 

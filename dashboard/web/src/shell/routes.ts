@@ -109,14 +109,27 @@ const sections: Section[] = [
     icon: CalendarClock,
     pages: [
       { path: 'schedules', title: 'Schedules and timers', for: 'member', page: SchedulesAndTimers },
-      { path: 'timers', title: 'Timers', for: 'queues', page: SchedulesAndTimers, partOf: standalone ? undefined : 'schedules' },
+      {
+        path: 'timers',
+        title: 'Timers',
+        for: 'queues',
+        page: SchedulesAndTimers,
+        partOf: standalone ? undefined : 'schedules',
+      },
     ],
   },
   { icon: Database, pages: [{ path: 'kv', title: 'Key-value store', for: 'queues', page: KeyValue }] },
   {
     icon: Waves,
     pages: [
-      { path: 'streams', title: 'Streams', for: 'queues', page: Streams, detail: StreamDetail, hidden: unused('streams') },
+      {
+        path: 'streams',
+        title: 'Streams',
+        for: 'queues',
+        page: Streams,
+        detail: StreamDetail,
+        hidden: unused('streams'),
+      },
     ],
   },
   {
@@ -151,7 +164,14 @@ const sections: Section[] = [
       { path: 'settings', title: 'Settings', for: 'admin', page: ClusterSettings },
       { path: 'domains', title: 'Domains', for: 'admin', page: ClusterSettings, partOf: 'settings' },
       { path: 'notifications', title: 'Notifications', for: 'recipient', page: Notifications },
-      { path: 'webhooks', title: 'Webhooks', for: 'admin', page: Notifications, detail: WebhookDetail, partOf: 'notifications' },
+      {
+        path: 'webhooks',
+        title: 'Webhooks',
+        for: 'admin',
+        page: Notifications,
+        detail: WebhookDetail,
+        partOf: 'notifications',
+      },
     ],
   },
   {
@@ -175,7 +195,14 @@ const sections: Section[] = [
     icon: Server,
     pages: [
       { path: 'admin/system', title: 'System', for: 'operator', page: System },
-      { path: 'admin/cells', title: 'Cells', for: 'operator', page: System, detail: CellDetail, partOf: 'admin/system' },
+      {
+        path: 'admin/cells',
+        title: 'Cells',
+        for: 'operator',
+        page: System,
+        detail: CellDetail,
+        partOf: 'admin/system',
+      },
       { path: 'admin/moves', title: 'Moves', for: 'operator', page: Moves },
     ],
   },

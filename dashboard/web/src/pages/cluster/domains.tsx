@@ -29,7 +29,12 @@ const verify = (domain: Domain) => api.post(`${url}/${domain.name}/verify`);
 
 export function Domains() {
   return (
-    <Card id="domains" title="Domains" about="Your own host names for this cluster's queue API." actions={<AddButton />}>
+    <Card
+      id="domains"
+      title="Domains"
+      about="Your own host names for this cluster's queue API."
+      actions={<AddButton />}
+    >
       <ListTable<Domain>
         label="Domains"
         rowId={(d) => d.name}
@@ -70,13 +75,26 @@ function RowActions({ of: domain }: { of: Domain }) {
         </Opens>
       )}
       {domain.error && (
-        <ConfirmButton label="Try again" {...subject} harmless run={() => verify(domain)} done="Certificate order scheduled">
+        <ConfirmButton
+          label="Try again"
+          {...subject}
+          harmless
+          run={() => verify(domain)}
+          done="Certificate order scheduled"
+        >
           Orders the certificate again. Check first that {domain.name} points to this service.
         </ConfirmButton>
       )}
-      <ConfirmButton label="Remove" title="Remove domain" {...subject} typed={domain.name} run={() => api.delete(`${url}/${domain.name}`)} done="Domain removed">
-          Clients that use this name lose access, and its certificate is deleted.
-        </ConfirmButton>
+      <ConfirmButton
+        label="Remove"
+        title="Remove domain"
+        {...subject}
+        typed={domain.name}
+        run={() => api.delete(`${url}/${domain.name}`)}
+        done="Domain removed"
+      >
+        Clients that use this name lose access, and its certificate is deleted.
+      </ConfirmButton>
     </>
   );
 }

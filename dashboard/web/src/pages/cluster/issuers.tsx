@@ -65,9 +65,17 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
               <Opens label="Revoke tokens">
                 <RevokeTokens url={url + path`/${i.name}/revoke`} {...identify(i, tenant)} />
               </Opens>
-              <ConfirmButton label="Delete" title="Delete issuer" {...identify(i, tenant)} count="1 issuer" typed={i.name} run={() => api.delete(url + path`/${i.name}`)} done="Issuer deleted">
-Its tokens stop working on all clusters of the tenant.
-</ConfirmButton>
+              <ConfirmButton
+                label="Delete"
+                title="Delete issuer"
+                {...identify(i, tenant)}
+                count="1 issuer"
+                typed={i.name}
+                run={() => api.delete(url + path`/${i.name}`)}
+                done="Issuer deleted"
+              >
+                Its tokens stop working on all clusters of the tenant.
+              </ConfirmButton>
             </>
           )),
         ]}
@@ -121,10 +129,20 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
 function RevokeTokens({ url, ...issuer }: { url: string } & ReturnType<typeof identify>) {
   const [subject, setSubject] = useState('');
   return (
-    <Confirm title="Revoke tokens" {...issuer} count={`All tokens of ${subject || 'every subject'}`}
+    <Confirm
+      title="Revoke tokens"
+      {...issuer}
+      count={`All tokens of ${subject || 'every subject'}`}
       onSubmit={(values) => api.post(url, { subject: values.optional('subject') }).then(() => 'Tokens revoked')}
     >
       <p>Tokens issued until now stop working. New ones are accepted.</p>
-      <Input name="subject" label="Subject" placeholder="Everyone" hint="The sub claim." onInput={(e) => setSubject(readName(e.currentTarget.value))} /></Confirm>
+      <Input
+        name="subject"
+        label="Subject"
+        placeholder="Everyone"
+        hint="The sub claim."
+        onInput={(e) => setSubject(readName(e.currentTarget.value))}
+      />
+    </Confirm>
   );
 }

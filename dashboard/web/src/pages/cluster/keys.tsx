@@ -55,7 +55,15 @@ export const ExpiryInput = () => (
 const oneKey = (key: Key) => ({ target: { 'Key name': key.name, ID: key.public_id }, count: '1 key' });
 
 export const Revoke = ({ url, scope, of: key }: { url: string; scope: Scope; of: Key }) => (
-  <ConfirmButton label="Revoke" title="Revoke key" scope={scope} {...oneKey(key)} typed={key.name} run={() => api.delete(`${url}/${key.id}`)} done="Key revoked">
+  <ConfirmButton
+    label="Revoke"
+    title="Revoke key"
+    scope={scope}
+    {...oneKey(key)}
+    typed={key.name}
+    run={() => api.delete(`${url}/${key.id}`)}
+    done="Key revoked"
+  >
     Everything that uses this key loses access. This cannot be undone.
   </ConfirmButton>
 );
@@ -235,12 +243,12 @@ function EditRestriction({ of: key }: { of: ApiKey }) {
       <Confirm
         title="Remove the restriction?"
         submit="Allow all queues"
-scope="cluster" {...oneKey(key)}
+        scope="cluster"
+        {...oneKey(key)}
         onSubmit={() => patch({ unrestricted: true })}
       >
-        <p>
-          With all lists empty, this key can use every queue and KV namespace, within its scopes.
-        </p></Confirm>
+        <p>With all lists empty, this key can use every queue and KV namespace, within its scopes.</p>
+      </Confirm>
     );
   }
   return (
@@ -260,6 +268,8 @@ function Rotate({ of: key }: { of: Key }) {
         name="overlap_s"
         label="The old key stops working"
         initial={86400}
-        options={{ 0: 'Now', 3600: 'In 1 hour', 86400: 'In 1 day', 604800: 'In 7 days' }}/></Confirm>
+        options={{ 0: 'Now', 3600: 'In 1 hour', 86400: 'In 1 day', 604800: 'In 7 days' }}
+      />
+    </Confirm>
   );
 }

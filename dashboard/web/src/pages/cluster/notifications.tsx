@@ -128,9 +128,14 @@ function Mutes({ findings }: { findings: Finding[] }) {
 }
 
 function MuteButton({ of: { id, text, muted } }: { of: Finding }) {
-const subject = { scope: 'cluster', target: { Finding: text }, count: '1 finding', harmless: true } as const;
+  const subject = { scope: 'cluster', target: { Finding: text }, count: '1 finding', harmless: true } as const;
   return muted ? (
-    <ConfirmButton {...subject} label="Unmute" run={() => api.patch(url, { unmute_finding: id })} done="Finding unmuted">
+    <ConfirmButton
+      {...subject}
+      label="Unmute"
+      run={() => api.patch(url, { unmute_finding: id })}
+      done="Finding unmuted"
+    >
       You get the next email about this finding.
     </ConfirmButton>
   ) : (

@@ -79,7 +79,10 @@ export function Refusals({ url, global }: { url: string; global?: boolean }) {
       ) : (
         id && <Loaded query={query}>{(refusal) => <Explanation refusal={refusal} />}</Loaded>
       )}
-      <Card title="Recent refusals" about="The last 24 hours, newest first. A flood is sampled, but the counts beside the limits are exact.">
+      <Card
+        title="Recent refusals"
+        about="The last 24 hours, newest first. A flood is sampled, but the counts beside the limits are exact."
+      >
         <Filters submit="Look up">
           <Input name="id" label="Request ID" placeholder="request_id of the error" initial={id} />
           {global && <Input name="of" label="Cluster" placeholder="All" initial={of} />}

@@ -17,8 +17,14 @@ const allScopes = {
 };
 
 const presets = {
-  'Produce and consume': { scopes: ['produce', 'consume'], hint: 'Push, pop and write KV. It cannot configure queues, as the examples do.' },
-  'Full queue access': { scopes: ['produce', 'consume', 'read', 'admin'], hint: 'Also configure, inspect and delete queues. Choose it for the examples.' },
+  'Produce and consume': {
+    scopes: ['produce', 'consume'],
+    hint: 'Push, pop and write KV. It cannot configure queues, as the examples do.',
+  },
+  'Full queue access': {
+    scopes: ['produce', 'consume', 'read', 'admin'],
+    hint: 'Also configure, inspect and delete queues. Choose it for the examples.',
+  },
   Producer: { scopes: ['produce'], hint: 'Push, set timers and write KV. It cannot pop.' },
   Consumer: { scopes: ['consume'], hint: 'Pop, acknowledge, retry and cancel jobs, and read KV. It cannot push.' },
   Monitoring: { scopes: ['read'], hint: 'Read lists and statistics, without payloads.' },
@@ -28,12 +34,24 @@ export type Preset = keyof typeof presets;
 
 export function ScopeFields({ initial = 'Produce and consume' }: { initial?: Preset }) {
   const [choice, setChoice] = useState({ name: initial as string, scopes: presets[initial].scopes });
-  const options = { ...presets, Custom: { scopes: choice.scopes, hint: 'Choose scopes, also for keys, webhooks, audit and billing.' } };
+  const options = {
+    ...presets,
+    Custom: { scopes: choice.scopes, hint: 'Choose scopes, also for keys, webhooks, audit and billing.' },
+  };
   return (
     <>
       <Fieldset legend="Access">
         {Object.entries(options).map(([name, { scopes, hint }]) => (
-          <Checkbox key={name} type="radio" name="preset" value={name} label={name} hint={hint} initial={name === initial} onChange={() => setChoice({ name, scopes })} />
+          <Checkbox
+            key={name}
+            type="radio"
+            name="preset"
+            value={name}
+            label={name}
+            hint={hint}
+            initial={name === initial}
+            onChange={() => setChoice({ name, scopes })}
+          />
         ))}
       </Fieldset>
       {choice.name === 'Custom' ? (

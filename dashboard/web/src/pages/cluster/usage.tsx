@@ -138,21 +138,24 @@ export function ClusterUsage() {
 }
 
 const Month = ({ of: f }: { of: Forecast }) => (
-  <Notice tone={f.exhausted_at ? 'warn' : 'neutral'}>
-    <strong>{plural(f.used, 'message')} this month</strong> ({f.time_zone}). At the rate of the last seven days, it will end with {count(f.forecast)}.{' '}
+  <footer>
+    <p>
+      <strong>{plural(f.used, 'message')} this month</strong> ({f.time_zone}). The forecast is {count(f.forecast)}, at
+      the rate of the last seven days.
+    </p>
     {f.exhausted_at && (
-      <>
-        The monthly quota runs out on <Time at={f.exhausted_at} />.
-      </>
+      <Notice tone="warn">
+        At this rate the monthly quota runs out on <Time at={f.exhausted_at} />.
+      </Notice>
     )}
-  </Notice>
+  </footer>
 );
 
 function Usage() {
   const period = usePeriod('day');
   const { by = '', view = by ? 'table' : 'messages' } = useParams();
   const chart = charts.get(view);
-  const url = withQuery('/api/console/usage', { group: period, by: chart ? undefined : by });
+  const url = withQuery('/api/console/usage', { group: period, by: chart || by === 'total' ? undefined : by });
   const forecast = useQuery<Forecast>('/api/console/usage/forecast', slow);
   const history = useQuery<{ items: Row[] }>(chart ? url : null, slow);
   const labels: Column<Row>[] = [];
@@ -163,12 +166,20 @@ function Usage() {
     <Card title="Usage" about="Periods follow the tenant's time zone." actions={<Controls period={period} url={url} />}>
       <div class="toolbar">
         <Segmented param="view" value={view} options={views} />
-        {!chart && <Segmented param="by" value={by} options={{ '': 'Total', op: 'By operation', key: 'By key' }} />}
+        {!chart && (
+          <Segmented param="by" value={by || 'total'} options={{ total: 'Total', op: 'By operation', key: 'By key' }} />
+        )}
       </div>
       {chart ? (
         <Loaded query={history}>
           {({ items }) => (
-            <Chart key={view} label={sentence(view)} series={Object.keys(chart)} samples={samplesOf(items, period, Object.values(chart))} bars />
+            <Chart
+              key={view}
+              label={sentence(view)}
+              series={Object.keys(chart)}
+              samples={samplesOf(items, period, Object.values(chart))}
+              bars
+            />
           )}
         </Loaded>
       ) : (

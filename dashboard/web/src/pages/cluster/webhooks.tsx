@@ -218,13 +218,21 @@ function Buttons({ owner, hook }: { owner: Owner; hook: Webhook }) {
   const remove = () => api.delete(url).then(() => navigate(href(owner.page)));
   return (
     <>
-      <ConfirmButton label="Send test" {...subject} harmless run={() => api.post(`${url}/test`)} done="Test event queued">
+      <ConfirmButton
+        label="Send test"
+        {...subject}
+        harmless
+        run={() => api.post(`${url}/test`)}
+        done="Test event queued"
+      >
         Sends an event of type webhook.test.
       </ConfirmButton>
       <Opens label="Edit">
         <Editor owner={owner} hook={hook} />
       </Opens>
-      <ConfirmButton {...subject} harmless={!hook.active}
+      <ConfirmButton
+        {...subject}
+        harmless={!hook.active}
         label={hook.active ? 'Disable' : 'Enable'}
         run={() => api.patch(url, { active: !hook.active })}
         done="Webhook saved"
@@ -232,15 +240,25 @@ function Buttons({ owner, hook }: { owner: Owner; hook: Webhook }) {
         While a webhook is disabled, its pending deliveries wait and new events are not recorded.
       </ConfirmButton>
       <Opens label="Rotate secret">
-        <Confirm {...subject} title="Rotate secret"
+        <Confirm
+          {...subject}
+          title="Rotate secret"
           submit="Rotate"
           onSubmit={() => api.post<Webhook>(`${url}/rotate`).then(reveal)}
         >
-          <p>For 24 hours, requests are signed with both the new secret and the current one.</p></Confirm>
+          <p>For 24 hours, requests are signed with both the new secret and the current one.</p>
+        </Confirm>
       </Opens>
-      <ConfirmButton label="Delete" title="Delete webhook" {...subject} typed="delete" run={remove} done="Webhook deleted">
-          This also deletes its pending deliveries and its log.
-        </ConfirmButton>
+      <ConfirmButton
+        label="Delete"
+        title="Delete webhook"
+        {...subject}
+        typed="delete"
+        run={remove}
+        done="Webhook deleted"
+      >
+        This also deletes its pending deliveries and its log.
+      </ConfirmButton>
     </>
   );
 }
@@ -265,7 +283,15 @@ function Deliveries({ url, scope }: { url: string; scope: Scope }) {
               <Opens label="Inspect">
                 <Attempts of={d} />
               </Opens>
-              <ConfirmButton label="Resend" scope={scope} target={{ Event: d.type, ID: d.id }} count="1 delivery" harmless run={() => api.post(`${url}/${d.id}/resend`)} done="Delivery queued">
+              <ConfirmButton
+                label="Resend"
+                scope={scope}
+                target={{ Event: d.type, ID: d.id }}
+                count="1 delivery"
+                harmless
+                run={() => api.post(`${url}/${d.id}/resend`)}
+                done="Delivery queued"
+              >
                 Sends this event again with the same webhook-id.
               </ConfirmButton>
             </>

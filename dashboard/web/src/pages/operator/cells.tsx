@@ -252,7 +252,11 @@ function Switches({ url, cell }: { url: string; cell: Cell }) {
               { title: 'State', cell: (s) => <Status of={paused[s.name] ? 'paused' : 'active'} /> },
               { title: 'While paused', kind: 'wrap', cell: (s) => s.effect },
               actions(({ name, noun, effect }) => (
-                <ConfirmButton scope="service" target={{ Cell: cell.slug }} count={plural(cell.clusters, 'cluster')} harmless={paused[name]}
+                <ConfirmButton
+                  scope="service"
+                  target={{ Cell: cell.slug }}
+                  count={plural(cell.clusters, 'cluster')}
+                  harmless={paused[name]}
                   label={`${paused[name] ? 'Resume' : 'Pause'} ${noun}`}
                   run={() => api.put(url, { [name]: !paused[name] })}
                   done={`${sentence(noun)} ${paused[name] ? 'resumed' : 'paused'}`}

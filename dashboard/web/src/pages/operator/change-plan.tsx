@@ -23,7 +23,11 @@ function ChangePlan({ slug }: { slug: string }) {
   const changed = !!plan && plan !== query.data?.plan;
   return (
     <Confirm
-      title="Change plan" scope="service" target={{ Cluster: slug }} count="1 cluster" harmless
+      title="Change plan"
+      scope="service"
+      target={{ Cluster: slug }}
+      count="1 cluster"
+      harmless
       wide
       disabled={!changed || previewed !== patch}
       onSubmit={() => api.patch(url, patch, query.data).then(() => 'Plan changed')}

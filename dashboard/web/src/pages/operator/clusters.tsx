@@ -217,7 +217,12 @@ function Overrides({ url, cluster }: { url: string; cluster: Cluster }) {
     const { limits: overrides, ...policies } = next;
     const patch = { overrides, ...policies };
     openDialog(
-      <Confirm title="Review changes" scope="service" target={{ Cluster: cluster.slug }} count="1 cluster" harmless
+      <Confirm
+        title="Review changes"
+        scope="service"
+        target={{ Cluster: cluster.slug }}
+        count="1 cluster"
+        harmless
         submit="Save overrides"
         wide
         onSubmit={() => api.patch(url, patch, cluster).then(() => 'Overrides saved')}

@@ -83,7 +83,15 @@ export function Moves() {
             actions(
               (m) =>
                 (m.state === 'queued' || m.state === 'copying') && (
-                  <ConfirmButton label="Cancel job" dismiss="Keep job" scope="service" target={{ Cluster: m.cluster }} count={`1 ${m.kind}`} run={() => api.post(admin`/moves/${m.id}/cancel`)} done="Job cancelled">
+                  <ConfirmButton
+                    label="Cancel job"
+                    dismiss="Keep job"
+                    scope="service"
+                    target={{ Cluster: m.cluster }}
+                    count={`1 ${m.kind}`}
+                    run={() => api.post(admin`/moves/${m.id}/cancel`)}
+                    done="Job cancelled"
+                  >
                     The cluster stays as it is, and what was copied is deleted.
                   </ConfirmButton>
                 ),
@@ -112,9 +120,16 @@ export function MoveDialog({ cluster, from }: { cluster: string; from: string })
       return 'Move started';
     }
     return (
-      <Confirm title="Start move" scope="service" target={{ Cluster: cluster, From: plan.from, To: plan.to }} count={`1 cluster of ${bytes(plan.bytes)}`} onSubmit={start}>
-<p>Estimated pause: {count(plan.pause_ms)} ms.</p>
-        <Notice tone="warn">Messages in ephemeral queues are lost. Everything else comes along.</Notice></Confirm>
+      <Confirm
+        title="Start move"
+        scope="service"
+        target={{ Cluster: cluster, From: plan.from, To: plan.to }}
+        count={`1 cluster of ${bytes(plan.bytes)}`}
+        onSubmit={start}
+      >
+        <p>Estimated pause: {count(plan.pause_ms)} ms.</p>
+        <Notice tone="warn">Messages in ephemeral queues are lost. Everything else comes along.</Notice>
+      </Confirm>
     );
   }
   return (

@@ -180,7 +180,11 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
     openDialog(
       <Confirm
         title="Review changes"
-        submit="Save plan" scope="service" target={{ Plan: code }} count={plural(existing.clusters, 'cluster')} harmless
+        submit="Save plan"
+        scope="service"
+        target={{ Plan: code }}
+        count={plural(existing.clusters, 'cluster')}
+        harmless
         wide
         onSubmit={() => api.patch(admin`/plans/${code}`, patch, existing).then(() => 'Plan saved')}
       >

@@ -42,7 +42,7 @@ export const DeleteResource = (props: RenderableProps<Resource>) => (
 );
 
 function DeleteResourceDialog({ children, ...resource }: RenderableProps<Resource>) {
-const { kind, id } = resource;
+  const { kind, id } = resource;
   const url = admin`/${kind}s/${id}`;
   const preview = useRightsPreview(deletionPreview(url));
   async function remove() {
@@ -52,13 +52,10 @@ const { kind, id } = resource;
     return job ? 'Deletion started' : `${sentence(kind)} deleted`;
   }
   return (
-    <Confirm
-      title={`Delete ${kind}`}
-      {...identify(resource)} typed={id}
-      disabled={preview.pending}
-      onSubmit={remove}
-    >
-      <p>{children}</p>{preview.notice}</Confirm>
+    <Confirm title={`Delete ${kind}`} {...identify(resource)} typed={id} disabled={preview.pending} onSubmit={remove}>
+      <p>{children}</p>
+      {preview.notice}
+    </Confirm>
   );
 }
 
@@ -72,11 +69,14 @@ const statuses: Record<string, string> = {
 };
 
 export function StatusDialog({ current, reason, ...resource }: Resource & { current: string; reason?: string }) {
-const { kind, id } = resource;
+  const { kind, id } = resource;
   const [status, setStatus] = useState(current);
   const names = Object.keys(statuses).filter((name) => kind === 'tenant' || name !== 'grace');
   return (
-    <Confirm title="Change status" {...identify(resource)} harmless={status === 'active'}
+    <Confirm
+      title="Change status"
+      {...identify(resource)}
+      harmless={status === 'active'}
       onSubmit={(values) =>
         api.put(admin`/${kind}s/${id}/status`, { status, reason: values.text('reason') }).then(() => 'Status changed')
       }

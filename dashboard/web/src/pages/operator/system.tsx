@@ -28,7 +28,10 @@ export function System() {
             {redis.state === 'degraded' && (
               <Notice tone="bad">This gateway cannot reach Redis and enforces its own share of each limit.</Notice>
             )}
-            <Card title={plural(redis.gateways, 'gateway')} about={`Serving ${plural(status.clusters, 'cluster')} of ${plural(status.tenants, 'tenant')}.`}>
+            <Card
+              title={plural(redis.gateways, 'gateway')}
+              about={`Serving ${plural(status.clusters, 'cluster')} of ${plural(status.tenants, 'tenant')}.`}
+            >
               <Facts
                 of={{
                   'This gateway': `${status.gateway}, version ${status.version}`,

@@ -161,9 +161,22 @@ export function TenantDetail() {
               </FormDialog>
             </Opens>
             <Opens label="Change status">
-              <StatusDialog kind="tenant" id={id} clusters={tenant.clusters} current={tenant.status} reason={tenant.status_reason} />
+              <StatusDialog
+                kind="tenant"
+                id={id}
+                clusters={tenant.clusters}
+                current={tenant.status}
+                reason={tenant.status_reason}
+              />
             </Opens>
-            <ConfirmButton label="Revoke all tokens" scope="service" target={{ Tenant: id }} count={`All tokens of ${plural(tenant.clusters, 'cluster')}`} run={() => api.post(`${url}/tokens/revoke`)} done="Tokens revoked">
+            <ConfirmButton
+              label="Revoke all tokens"
+              scope="service"
+              target={{ Tenant: id }}
+              count={`All tokens of ${plural(tenant.clusters, 'cluster')}`}
+              run={() => api.post(`${url}/tokens/revoke`)}
+              done="Tokens revoked"
+            >
               Tokens issued for this tenant until now stop working. API keys are not affected.
             </ConfirmButton>
             <DeleteResource kind="tenant" id={id} clusters={tenant.clusters}>
