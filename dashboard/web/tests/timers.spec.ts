@@ -37,3 +37,15 @@ test('schedule, inspect, cancel and fire timers with headers', async ({ ui, tena
     messages: [{ headers: { data: 'kept' } }],
   });
 });
+
+test('a first timer does not close the dialog of a new schedule', async ({ ui }) => {
+  await ui.page.route('**/resources/timers', async (route) => {
+    await ui.dialog.waitFor();
+    await route.fulfill({ json: { queues: [{ queue: 'reminders', timers: 1, more: false }] } });
+  });
+  await ui.open('schedules');
+  await ui.click('New schedule');
+  await expect(ui.main).toContainText('reminders');
+  await ui.expectAccessible();
+  await expect(ui.dialog).toBeVisible();
+});

@@ -92,7 +92,7 @@ export function Refusals({ url, global }: { url: string; global?: boolean }) {
           rowId={(r) => r.request_id}
           url={withQuery(url, { cluster: global ? of : undefined })}
           interval={slow}
-          limit={global ? undefined : 10}
+          limit={global ? undefined : 5}
           columns={global ? [...columns, clusterColumn] : columns}
           empty={<Empty title="No refusals in the last 24 hours" icon={ShieldCheck} />}
         />

@@ -19,11 +19,11 @@ const allScopes = {
 const presets = {
   'Produce and consume': {
     scopes: ['produce', 'consume'],
-    hint: 'Push, pop and write KV. It cannot configure queues, as the examples do.',
+    hint: 'Push, pop and write KV. It cannot configure queues.',
   },
   'Full queue access': {
     scopes: ['produce', 'consume', 'read', 'admin'],
-    hint: 'Also configure, inspect and delete queues. Choose it for the examples.',
+    hint: 'Also configure, inspect and delete queues. The examples need this.',
   },
   Producer: { scopes: ['produce'], hint: 'Push, set timers and write KV. It cannot pop.' },
   Consumer: { scopes: ['consume'], hint: 'Pop, acknowledge, retry and cancel jobs, and read KV. It cannot push.' },

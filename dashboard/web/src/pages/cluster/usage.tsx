@@ -121,7 +121,7 @@ export function ClusterUsage() {
   return (
     <Page
       title="Plan and usage"
-      about="What this cluster has used, what its plan allows, and what was refused."
+      about="What this cluster has used, what was refused, and what its plan allows."
       actions={
         session.get().me?.is_operator && (
           <a class="button" href={href('admin/clusters/detail', { id: cluster, tab: 'overrides' })}>
@@ -131,8 +131,8 @@ export function ClusterUsage() {
       }
     >
       <Usage />
-      <Levels url="/api/console/limits" refusals="#refusals" own />
       <Refusals url="/api/console/refusals" />
+      <Levels url="/api/console/limits" refusals="#refusals" own />
     </Page>
   );
 }

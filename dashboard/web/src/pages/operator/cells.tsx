@@ -165,7 +165,7 @@ export function CellDetail() {
   return (
     <Page
       title={id}
-      parent={['Cells', 'admin/cells']}
+      parent={['System', 'admin/system']}
       actions={
         query.data && (
           <>

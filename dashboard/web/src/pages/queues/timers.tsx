@@ -44,7 +44,8 @@ function TimerQueues() {
   const query = useQuery<{ queues: TimerQueue[] }>('/api/v1/resources/timers', slow);
   const only = query.data?.queues.length === 1 ? query.data.queues[0]?.queue : undefined;
   useEffect(() => {
-    if (only) setParams({ queue: only });
+    // A new address would close the dialog in which someone is writing a schedule.
+    if (only && !document.querySelector('dialog')) setParams({ queue: only });
   }, [only]);
   return (
     <Loaded query={query}>
