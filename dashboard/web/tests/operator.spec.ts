@@ -134,7 +134,7 @@ test('feature limits and pause switches @long', async ({ operator: ui, server, t
   await ui.open('limits', { cluster: tenant.slug });
   await expect(ui.row('KV write rate')).toContainText('0 of a burst of 100');
   await expect(ui.row('KV size')).toContainText('2 MiB');
-  await expect(ui.row('')).toHaveCount(2);
+  await expect(ui.field('Limits').locator('tbody tr')).toHaveCount(2);
   await expect(ui.main).toContainText(/Unlimited:.*Pending timers.*Not in the plan: Streams/);
 
   await ui.open('admin/cells/detail', { id: 'local' });
