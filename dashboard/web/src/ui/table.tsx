@@ -12,6 +12,8 @@ export const pageSize = 50;
 export interface Column<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
+  /** A second, smaller line. */
+  note?: (row: T) => ComponentChildren;
   kind?: 'numeric' | 'actions' | 'wrap';
   /** Makes the column sortable in a SearchTable. */
   value?: (row: T) => string | number;
@@ -64,6 +66,7 @@ export function Table<T>({ label, columns, rows, rowId, empty, sorting }: TableP
               {columns.map((c) => (
                 <td key={c.title} data-label={c.title} class={c.kind}>
                   {c.cell(row)}
+                  {c.note && <small>{c.note(row)}</small>}
                 </td>
               ))}
             </tr>

@@ -70,15 +70,7 @@ function AuditLog({ global }: { global?: boolean }) {
               </>
             ),
           },
-          {
-            title: 'Actor',
-            cell: (e) => (
-              <>
-                {actorOf(e)}
-                <small>{credentialOf(e)}</small>
-              </>
-            ),
-          },
+          { title: 'Actor', cell: (e) => actorOf(e), note: (e) => credentialOf(e) },
           ...(global ? [scope] : []),
           actions((e) => (
             <Opens label="Details">

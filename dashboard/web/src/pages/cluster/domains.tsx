@@ -49,12 +49,8 @@ export function Domains() {
           { title: 'Domain', cell: (d) => <strong>{d.name}</strong> },
           {
             title: 'Status',
-            cell: (d) => (
-              <>
-                <Badge tone={tones[d.status]}>{sentence(d.status)}</Badge>
-                {d.error && <small>{d.error}</small>}
-              </>
-            ),
+            cell: (d) => <Badge tone={tones[d.status]}>{sentence(d.status)}</Badge>,
+            note: (d) => d.error,
           },
           { title: 'CNAME target', cell: (d) => d.target ?? location.hostname },
           { title: 'Certificate expires', cell: (d) => <Time at={d.expires_at} /> },

@@ -45,15 +45,7 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
           </Empty>
         }
         columns={[
-          {
-            title: 'Issuer',
-            cell: (i) => (
-              <>
-                <strong>{i.name}</strong>
-                <small>{i.issuer}</small>
-              </>
-            ),
-          },
+          { title: 'Issuer', cell: (i) => <strong>{i.name}</strong>, note: (i) => i.issuer },
           { title: 'Audience', cell: (i) => i.audience },
           { title: 'Restrictions', cell: restrictions },
           { title: 'Status', cell: (i) => <Status of={i.active ? 'active' : 'disabled'} /> },

@@ -20,17 +20,7 @@ const url = '/api/console/keys';
 const restrictable = ['produce', 'consume', 'read', 'read:payload', 'keys'];
 
 export const keyColumns: Column<Key>[] = [
-  {
-    title: 'Name',
-    cell: (k) => (
-      <>
-        <strong>{k.name}</strong>
-        <small>
-          <code>{k.public_id}</code>
-        </small>
-      </>
-    ),
-  },
+  { title: 'Name', cell: (k) => <strong>{k.name}</strong>, note: (k) => <code>{k.public_id}</code> },
   { title: 'Scopes', cell: (k) => <Badges of={k.scopes} /> },
   {
     title: 'Status',

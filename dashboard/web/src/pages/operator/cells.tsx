@@ -27,7 +27,24 @@ export function Cells() {
         </Opens>
       }
     >
-      <CellList />
+      <SearchList<Cell>
+        label="Cells"
+        rowId={(c) => c.slug}
+        url={admin`/cells`}
+        columns={[
+          {
+            title: 'Cell',
+            cell: (c) => <ResourceLink kind="cell" id={c.slug} />,
+            note: (c) => `${sentence(c.class)} ${c.region ?? ''}`,
+          },
+          { title: 'Status', cell: (c) => <LiveStatus cell={c} /> },
+          { title: 'Brokers', cell: (c) => <Health cell={c.slug} /> },
+          { title: 'Committed rate', cell: committedRate },
+          { title: 'Committed storage', cell: committedStorage },
+          { title: 'Database size', cell: (c) => <DatabaseSize cell={c} /> },
+          numeric('Clusters', (c) => c.clusters),
+        ]}
+      />
     </Card>
   );
 }
@@ -50,35 +67,6 @@ export function CellStatus({ status, maintenance }: { status: string; maintenanc
 const LiveStatus = ({ cell }: { cell: Cell }) => (
   <CellStatus status={cell.status} maintenance={useCellMaintenance(cell.slug).data} />
 );
-
-function CellList() {
-  return (
-    <SearchList<Cell>
-      label="Cells"
-      rowId={(c) => c.slug}
-      url={admin`/cells`}
-      columns={[
-        {
-          title: 'Cell',
-          cell: (c) => (
-            <>
-              <ResourceLink kind="cell" id={c.slug} />
-              <small>
-                {sentence(c.class)} {c.region}
-              </small>
-            </>
-          ),
-        },
-        { title: 'Status', cell: (c) => <LiveStatus cell={c} /> },
-        { title: 'Brokers', cell: (c) => <Health cell={c.slug} /> },
-        { title: 'Committed rate', cell: committedRate },
-        { title: 'Committed storage', cell: committedStorage },
-        { title: 'Database size', cell: (c) => <DatabaseSize cell={c} /> },
-        numeric('Clusters', (c) => c.clusters),
-      ]}
-    />
-  );
-}
 
 function Health({ cell }: { cell: string }) {
   const { data, error } = useQuery<List<Broker>>(admin`/cells/${cell}/brokers`, slow);
@@ -217,16 +205,7 @@ function Brokers({ url }: { url: string }) {
             rows={items}
             columns={[
               { title: 'Address', cell: (b) => <code>{b.address}</code> },
-              {
-                title: 'State',
-                kind: 'wrap',
-                cell: (b) => (
-                  <>
-                    <Status of={b.state} />
-                    <small>{b.error}</small>
-                  </>
-                ),
-              },
+              { title: 'State', kind: 'wrap', cell: (b) => <Status of={b.state} />, note: (b) => b.error },
               { title: 'Spool depth', kind: 'numeric', cell: (b) => known(b.spool_pending) },
               { title: 'Spool failures', kind: 'numeric', cell: (b) => known(b.spool_failed) },
               numeric('Ejections', (b) => b.ejections),

@@ -50,33 +50,20 @@ export function Moves() {
           columns={[
             {
               title: 'Cluster',
-              cell: (m) => (
-                <>
-                  <strong>{m.cluster}</strong>
-                  <small>
-                    {sentence(m.kind)} {m.from && `from ${m.from}`} {m.to && `to ${m.to}`}
-                  </small>
-                </>
-              ),
+              cell: (m) => <strong>{m.cluster}</strong>,
+              note: (m) =>
+                [sentence(m.kind), m.from && `from ${m.from}`, m.to && `to ${m.to}`].filter(Boolean).join(' '),
             },
             {
               title: 'State',
               kind: 'wrap',
-              cell: (m) => (
-                <>
-                  <Status of={m.state} />
-                  <small>{m.error ?? m.waiting_for}</small>
-                </>
-              ),
+              cell: (m) => <Status of={m.state} />,
+              note: (m) => m.error ?? m.waiting_for,
             },
             {
               title: 'Progress',
-              cell: (m) => (
-                <>
-                  <Meter label="Progress" share={m.progress} />
-                  <small>{bytes(m.bytes_copied)} copied</small>
-                </>
-              ),
+              cell: (m) => <Meter label="Progress" share={m.progress} />,
+              note: (m) => `${bytes(m.bytes_copied)} copied`,
             },
             { title: 'Pause', kind: 'numeric', cell: (m) => (m.pause_ms === null ? '–' : `${count(m.pause_ms)} ms`) },
             { title: 'Started', cell: (m) => <Time at={m.created_at} /> },

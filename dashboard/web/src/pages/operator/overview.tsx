@@ -91,12 +91,8 @@ function* findings({ cells, by_refusals }: Activity): Generator<Finding> {
 
 const clusterColumn: Column<ClusterActivity> = {
   title: 'Cluster',
-  cell: (c) => (
-    <>
-      <ResourceLink kind="cluster" id={c.cluster} />
-      <small>Tenant {c.tenant}</small>
-    </>
-  ),
+  cell: (c) => <ResourceLink kind="cluster" id={c.cluster} />,
+  note: (c) => `Tenant ${c.tenant}`,
 };
 
 const storage = numeric<Traffic>('Peak storage', (t) => t.storage_bytes, bytes);

@@ -52,35 +52,17 @@ export function System() {
           url={admin`/jobs`}
           interval={live}
           columns={[
-            {
-              title: 'Target',
-              cell: (j) => (
-                <>
-                  <strong>{j.target}</strong>
-                  <small>{sentence(j.kind)}</small>
-                </>
-              ),
-            },
+            { title: 'Target', cell: (j) => <strong>{j.target}</strong>, note: (j) => sentence(j.kind) },
             {
               title: 'State',
               kind: 'wrap',
-              cell: (j) => (
-                <>
-                  <Status of={j.state} />
-                  <small>{j.clusters.find((c) => c.failure)?.failure}</small>
-                </>
-              ),
+              cell: (j) => <Status of={j.state} />,
+              note: (j) => j.clusters.find((c) => c.failure)?.failure,
             },
             {
               title: 'Progress',
-              cell: (j) => (
-                <>
-                  <Meter label="Progress" share={j.progress} />
-                  <small>
-                    {plural(j.rows_removed, 'row')} removed, {bytes(j.bytes_left)} left
-                  </small>
-                </>
-              ),
+              cell: (j) => <Meter label="Progress" share={j.progress} />,
+              note: (j) => `${plural(j.rows_removed, 'row')} removed, ${bytes(j.bytes_left)} left`,
             },
             { title: 'Started', cell: (j) => <Time at={j.started_at} /> },
           ]}
