@@ -65,6 +65,7 @@ set_recovery_codes(@user, '{c}'), use_recovery_code(@user, 'c'), remove_exposed_
 issue_reset(@user, 'r', '1 hour', NULL, NULL), reset_password('r', @password), rewrite_email('a@b', 'c@d'), report_email_conflict('{a@b}'), reclaim_email('a@b')
 revoke_invite(@cluster, (issue_invite(@cluster, 'bo@acme.example', 'viewer', 'i', '1 hour', @user, NULL)).id)
 issue_invite(@cluster, 'bo@acme.example', 'viewer', 'i', '1 hour', @user, NULL), leave_tenant(accept_invite('i', NULL, NULL, NULL))
+remove_person(@tenant, 'bo@acme.example')
 act_as('system'), delete_user(id), remove_owner(@tenant, @user) FROM users WHERE email = 'bo@acme.example'
 cancel_move(start_move(@cluster, 'eu2', true, 1, 1, 0)), cancel_move(start_import('acme', 'imported', 'free', 'eu1', @key, 1, 0))
 claim_move(@key, '1 hour', start_export(@cluster, NULL, 1, 1, 0))

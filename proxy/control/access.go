@@ -249,7 +249,15 @@ func (c *call) authorizeConsole() error {
 	if c.caller.user == uuid.Nil {
 		return wire.Errorf(wire.Forbidden, "the console API needs a login; operator keys work under %s", wire.AdminPrefix)
 	}
-	if c.route.role == roleOwner {
+	needed := c.route.role
+	if c.route.clusterAdmins && !c.caller.has(scopeAll) {
+		if owner, err := value[bool](c, "", "SELECT queengate.is_owner($1)", c.caller.user); err != nil {
+			return err
+		} else if !owner {
+			needed = roleAdmin
+		}
+	}
+	if needed == roleOwner {
 		return c.authorizeOwner()
 	}
 	if c.route.withoutCluster && !c.caller.has(scopeAll) {
@@ -294,11 +302,11 @@ func (c *call) authorizeConsole() error {
 		c.caller.role = roleMember
 	}
 	c.caller.roleName = highest.String()
-	if c.route.role == roleBilling {
+	if needed == roleBilling {
 		return c.requireBilling()
 	}
-	if c.caller.role < c.route.role {
-		return wire.Errorf(wire.Forbidden, "this needs %s", roleDescriptions[c.route.role])
+	if c.caller.role < needed {
+		return wire.Errorf(wire.Forbidden, "this needs %s", roleDescriptions[needed])
 	}
 	return nil
 }

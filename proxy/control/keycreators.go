@@ -1,6 +1,8 @@
 package control
 
 import (
+	"time"
+
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/parse"
@@ -49,8 +51,31 @@ func filterCreator(c *call, l *listing) error {
 	return nil
 }
 
-// keysOfMember returns the active and pending keys that a user has created, directly or through other keys.
-func keysOfMember(c *call, user string) ([]wire.APIKey, error) {
+// keysOfMember returns the active and pending keys that a user has created, directly or through other keys. An operator key
+// without the scope clusters gets none.
+func keysOfMember(c *call, cluster uuid.UUID, user string) ([]wire.APIKey, error) {
+	if !c.console && !c.caller.has(scopeClusters) {
+		return nil, nil
+	}
 	return value[[]wire.APIKey](c, "", "SELECT coalesce(json_agg(r ORDER BY created_at DESC), '[]') FROM ("+
-		selectKeys+" AND creator_user = $2 AND "+keyIsLive+") r", c.cluster, user)
+		selectKeys+" AND creator_user = $2 AND "+keyIsLive+") r", cluster, user)
+}
+
+// revokesKeys reads and authorizes the parameter revoke_keys of a removal.
+func revokesKeys(c *call) (bool, error) {
+	revoke := c.query.Get("revoke_keys") == "true"
+	if revoke && !c.console {
+		return true, c.require(scopeClusters)
+	}
+	return revoke, c.checkChoice("revoke_keys", "true", "false")
+}
+
+// revokeKeys revokes keys of a cluster in one statement, and updates their status in place.
+func revokeKeys(c *call, cluster uuid.UUID, keys []wire.APIKey) error {
+	var at time.Time
+	ids := make([]uuid.UUID, len(keys))
+	for i := range keys {
+		ids[i], keys[i].Status, keys[i].RevokedAt = keys[i].ID, "revoked", &at
+	}
+	return c.db.QueryRow(c.ctx, "SELECT now(), count(queengate.revoke_api_key($1, id)) FROM unnest($2::uuid[]) id", cluster, ids).Scan(&at, nil)
 }

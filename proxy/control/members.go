@@ -1,8 +1,6 @@
 package control
 
 import (
-	"time"
-
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/proxy/login"
 	"github.com/queengate/queengate/wire"
@@ -74,6 +72,10 @@ func grantMember(c *call, in wire.MemberGrant) (wire.Member, error) {
 }
 
 func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
+	revoke, err := revokesKeys(c)
+	if err != nil {
+		return wire.MemberRemoval{}, err
+	}
 	member, err := findMember(c, ref)
 	if err == nil {
 		_, err = setMemberRoles(c, member.UserID, []string{})
@@ -81,35 +83,11 @@ func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
 	if err != nil {
 		return wire.MemberRemoval{}, err
 	}
-	keys, err := listOrRevokeKeys(c, member.UserID)
+	keys, err := keysOfMember(c, c.cluster, member.UserID)
+	if err == nil && revoke {
+		err = revokeKeys(c, c.cluster, keys)
+	}
 	return wire.MemberRemoval{OK: true, Keys: keys}, err
-}
-
-// listOrRevokeKeys returns a removed member's keys, and revokes them if the request asks for it. An operator key needs the
-// scope clusters for both.
-func listOrRevokeKeys(c *call, user string) ([]wire.APIKey, error) {
-	if err := c.checkChoice("revoke_keys", "true", "false"); err != nil {
-		return nil, err
-	}
-	revoke := c.query.Get("revoke_keys") == "true"
-	if !c.console && !c.caller.has(scopeClusters) {
-		if revoke {
-			return nil, c.require(scopeClusters)
-		}
-		return nil, nil
-	}
-	keys, err := keysOfMember(c, user)
-	if err != nil || !revoke {
-		return keys, err
-	}
-	for i, key := range keys {
-		at, err := value[time.Time](c, "", "SELECT now() FROM queengate.revoke_api_key($1, $2)", c.cluster, key.ID)
-		if err != nil {
-			return nil, err
-		}
-		keys[i].Status, keys[i].RevokedAt = "revoked", &at
-	}
-	return keys, nil
 }
 
 func resetMember(c *call) (*wire.Link, error) {

@@ -157,6 +157,9 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 		if rt.whileSuspended || rt.role == roleOwner {
 			op.Description += " Works while the cluster is suspended."
 		}
+		if rt.clusterAdmins {
+			op.Description += " Other admins get the part about their cluster, unless it is suspended."
+		}
 		if rt.withoutCluster {
 			op.Description += " After the tenant's last cluster is deleted, its admins and the owners keep access."
 		}

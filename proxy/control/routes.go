@@ -15,6 +15,7 @@ func allRoutes() []route {
 		planRoutes(),
 		refusalRoutes(),
 		tenantRoutes(),
+		peopleRoutes(),
 		ownerRoutes(),
 		twoFactorRoutes(),
 		ownTenantRoutes(),
@@ -75,6 +76,8 @@ type route struct {
 	whileSuspended bool
 	// withoutCluster opens a console route to users who manage billing and have no role on any cluster.
 	withoutCluster bool
+	// clusterAdmins opens a route for owners to the admins of a cluster. Its handler must show them only that cluster.
+	clusterAdmins bool
 	// freshLogin closes a console route to sessions that are older than a few minutes.
 	freshLogin bool
 }

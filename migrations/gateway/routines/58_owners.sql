@@ -122,8 +122,30 @@ BEGIN
     IF queengate.is_owner(p_user) THEN
         RAISE EXCEPTION 'an owner cannot leave; hand over ownership first, or close the account' USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
+    DELETE FROM queengate.former_admins WHERE user_id = p_user;
     PERFORM queengate.revoke_billing_role(p_user);
     PERFORM queengate.set_member_roles(cluster_id, p_user, '{}') FROM queengate.cluster_roles WHERE user_id = p_user GROUP BY cluster_id;
+END
+$$;
+
+-- remove_person withdraws an address's invitations to a tenant, and ends its ownership and all its roles there. An account of
+-- another tenant is not changed.
+CREATE OR REPLACE FUNCTION queengate.remove_person(p_tenant uuid, p_email text) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_user uuid;
+BEGIN
+    PERFORM queengate.lock_changes();
+    PERFORM queengate.revoke_invite(c.id, l.id) FROM queengate.clusters c JOIN queengate.login_links l ON l.cluster_id = c.id
+        WHERE c.tenant_id = p_tenant AND l.email = queengate.stored_email(p_email);
+    SELECT id INTO v_user FROM queengate.users WHERE tenant_id = p_tenant AND email = queengate.stored_email(p_email);
+    IF FOUND THEN
+        PERFORM queengate.remove_owner(p_tenant, v_user) WHERE queengate.is_owner(v_user);
+        PERFORM queengate.leave_tenant(v_user);
+        PERFORM queengate.audit(p_tenant, NULL, 'person_removed', v_user::text);
+    END IF;
 END
 $$;
 

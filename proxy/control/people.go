@@ -1,0 +1,114 @@
+package control
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/wire"
+)
+
+func peopleRoutes() []route {
+	return under("/tenants/{tenant}", scopeTenants|scopeUsers, roleOwner, []route{
+		{
+			method: "GET", console: "/people", clusterAdmins: true, query: paged("q"),
+			summary: "List the tenant's people with their roles and invitations", handler: noBody(listPeople),
+		},
+		{method: "GET", console: "/people/{user}", clusterAdmins: true, summary: "Get a person with their API keys", handler: noBody(getPerson)},
+		{
+			method: "DELETE", console: "/people/{user}", freshLogin: true, query: []string{"revoke_keys"},
+			summary: "End a person's ownership, roles and invitations in all clusters", handler: noBody(removePerson),
+		},
+	})
+}
+
+// person is a user of the tenant, or an invited address.
+type person struct {
+	Email       string          `json:"email"`
+	UserID      string          `json:"user_id,omitzero" doc:"Absent for someone who is only invited."`
+	Name        string          `json:"name"`
+	OwnerSince  time.Time       `json:"owner_since,omitzero" doc:"Present for an owner."`
+	Billing     bool            `json:"billing,omitzero" doc:"Whether they manage billing. Only owners and operators see it."`
+	TOTPEnabled bool            `json:"totp_enabled"`
+	LastLoginAt *time.Time      `json:"last_login_at" etag:"-"`
+	Clusters    []personCluster `json:"clusters" doc:"Those in which they have a role, an invitation or a valid key."`
+}
+
+type personCluster struct {
+	ID       uuid.UUID     `json:"id"`
+	Slug     string        `json:"slug"`
+	Roles    []string      `json:"roles"`
+	Invite   *wire.Invite  `json:"invite,omitzero"`
+	KeyCount int           `json:"key_count" doc:"The active and pending API keys that they created, also through other keys."`
+	Keys     []wire.APIKey `json:"keys,omitzero" doc:"Those keys. Absent in lists, and for an operator key without the scope clusters."`
+}
+
+type personRemoval struct {
+	Clusters []personCluster `json:"clusters" doc:"The roles and invitations that have ended, and the person's keys."`
+}
+
+// selectPeople reads the tenant $1. With a cluster $2, it has only that cluster's members and invitations. An invitation never
+// shows whether its address has an account outside that view.
+const selectPeople = `WITH clusters AS (
+		SELECT id, slug FROM queengate.clusters WHERE tenant_id = $1 AND id = coalesce($2, id)
+	), users AS (
+		SELECT * FROM queengate.users u WHERE tenant_id = $1
+			AND ($2 IS NULL OR EXISTS (SELECT FROM queengate.cluster_roles WHERE user_id = u.id AND cluster_id = $2))
+	), roles AS (
+		SELECT email, cluster_id, array_agg(role ORDER BY role) AS roles FROM queengate.cluster_roles r JOIN users u ON u.id = r.user_id
+		WHERE r.tenant_id = $1 GROUP BY 1, 2
+	), invites AS (
+		SELECT email, cluster_id, (SELECT to_json(i) FROM (` + selectInvites + `(SELECT l.*) l) i) AS invite FROM queengate.login_links l
+		WHERE cluster_id = ANY (ARRAY(SELECT id FROM clusters)) AND queengate.link_usable(l)
+	), keys AS (
+		SELECT email, cluster_id, count(*) FROM queengate.api_keys JOIN users u ON u.id = creator_user
+		WHERE cluster_id = ANY (ARRAY(SELECT id FROM clusters)) AND ` + keyIsLive + ` GROUP BY 1, 2
+	), access AS (
+		SELECT email, json_agg(json_build_object('id', c.id, 'slug', slug, 'roles', roles, 'invite', invite, 'key_count', count) ORDER BY slug) AS clusters
+		FROM roles FULL JOIN invites USING (email, cluster_id) FULL JOIN keys USING (email, cluster_id) JOIN clusters c ON c.id = cluster_id GROUP BY 1
+	)
+	SELECT email::text, u.id AS user_id, name, totp_enabled, last_login_at, clusters,
+		(SELECT created_at FROM queengate.tenant_owners WHERE user_id = u.id) AS owner_since, $2 IS NULL AND queengate.manages_billing(u.id) AS billing
+	FROM users u FULL JOIN access USING (email)`
+
+// peopleArgs returns the arguments of selectPeople for what the caller may see.
+func peopleArgs(c *call) []any {
+	return []any{c.tenant, uuid.NullUUID{UUID: c.cluster, Valid: c.console && c.caller.role != roleOwner}}
+}
+
+func listPeople(c *call) (wire.List[person], error) {
+	l := listing{sql: selectPeople, args: peopleArgs(c), key: "email", search: searchPeople}
+	// A removed person's login stays in the tenant. In the console, only a search finds it.
+	l.where("? OR clusters IS NOT NULL OR billing", !c.console || c.query.Get("q") != "")
+	return list[person](c, l)
+}
+
+func getPerson(c *call) (person, error) {
+	ref := c.r.PathValue("user")
+	p, err := one[person](c, "person", selectPeople+" WHERE u.id = $3 OR email = queengate.stored_email($4, $5)",
+		append(peopleArgs(c), asID(ref), ref, parse.OptionalEmail(ref))...)
+	for i, cluster := range p.Clusters {
+		if err == nil && cluster.KeyCount > 0 {
+			p.Clusters[i].Keys, err = keysOfMember(c, cluster.ID, p.UserID)
+		}
+	}
+	return p, err
+}
+
+func removePerson(c *call) (personRemoval, error) {
+	revoke, err := revokesKeys(c)
+	if err != nil {
+		return personRemoval{}, err
+	}
+	p, err := getPerson(c)
+	if err == nil {
+		err = c.exec("", "SELECT queengate.remove_person($1, $2)", c.tenant, p.Email)
+	}
+	for _, cluster := range p.Clusters {
+		if err == nil && revoke {
+			err = revokeKeys(c, cluster.ID, cluster.Keys)
+		}
+	}
+	return personRemoval{p.Clusters}, err
+}
