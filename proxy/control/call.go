@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"time"
@@ -191,8 +192,10 @@ func (c *call) transact(f func() error) error {
 	return pg.Tx(c.ctx, c.api.opts.Pool, func(tx pgx.Tx) error {
 		c.db, c.committed = tx, nil
 		actor, id := c.caller.actor()
-		if _, err := tx.Exec(c.ctx, "SELECT queengate.lock_changes(), queengate.act_as($1, $2), set_config('queengate.require_payment', $3, true)",
-			actor, id.String(), strconv.FormatBool(c.api.opts.Payment != nil)); err != nil {
+		client, _ := netip.ParseAddrPort(c.r.RemoteAddr) // set by the gateway, which resolves trusted proxies
+		if _, err := tx.Exec(c.ctx, `SELECT queengate.lock_changes(), queengate.act_as($1, $2), queengate.act_from($3),
+			set_config('queengate.require_payment', $4, true)`,
+			actor, id.String(), client.Addr().Unmap().String(), strconv.FormatBool(c.api.opts.Payment != nil)); err != nil {
 			return err
 		}
 		return f()

@@ -25,3 +25,8 @@ func (c *call) recordFailure(a account, reason string) {
 		c.opts.Log.Warn("cannot record a failed login in the audit log", "user", a.ID, "reason", reason, "client", c.clientAddr(), "err", err)
 	}
 }
+
+// execAs is store.execAs with the request's client as the audited address.
+func (c *call) execAs(a account, sql string, args ...any) error {
+	return c.db.execAs(c.ctx, a, c.clientAddr().String(), sql, args...)
+}

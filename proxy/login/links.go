@@ -130,8 +130,8 @@ func (c *call) joinAsNewUser(link wire.LinkInfo, in wire.InviteAccept) (account,
 	var a account
 	hash := Token(in.Token).Hash()
 	err := c.attempt(hex.EncodeToString(hash), func() (_ bool, err error) {
-		a, err = value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.accept_invite($1, NULL, $2, nullif($3, ''))))`,
-			hash, Hash(in.Password), in.Name)
+		a, err = value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.accept_invite($1, NULL, $2, nullif($3, ''))))
+			FROM queengate.act_from($4)`, hash, Hash(in.Password), in.Name, c.clientAddr().String())
 		return true, err
 	})
 	return a, err
@@ -154,7 +154,7 @@ func (c *call) joinAsExistingUser(email string, in wire.InviteAccept) (account, 
 			return a, err
 		}
 	}
-	return joined, c.db.execAs(c.ctx, a, `SELECT queengate.accept_invite($1, $2, nullif($3, $4), NULL)`,
+	return joined, c.execAs(a, `SELECT queengate.accept_invite($1, $2, nullif($3, $4), NULL)`,
 		Token(in.Token).Hash(), a.ID, joined.PasswordHash, a.PasswordHash)
 }
 
@@ -171,7 +171,8 @@ func (c *call) resetPassword(in wire.PasswordReset) (wire.OK, error) {
 	if err != nil {
 		return done, err
 	}
-	return c.applied(c.db.exec(c.ctx, `SELECT queengate.reset_password($1, $2)`, Token(in.Token).Hash(), hash))
+	return c.applied(c.db.exec(c.ctx, `SELECT queengate.reset_password($1, $2) FROM queengate.act_from($3)`,
+		Token(in.Token).Hash(), hash, c.clientAddr().String()))
 }
 
 // forgotPassword responds before the account is looked up, so neither the response nor its timing depends on it.

@@ -124,6 +124,6 @@ func (c *call) changePassword(in wire.PasswordChange) (wire.OK, error) {
 	}
 	// password_exposed_to stays: knowing the old password does not prove who owns the email address.
 	a := c.session.Account
-	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.set_password(id, $2, password_exposed_to, $3) FROM queengate.account($1)`,
+	return c.applied(c.execAs(a, `SELECT queengate.set_password(id, $2, password_exposed_to, $3) FROM queengate.account($1)`,
 		a.ID, hash, c.session.ID))
 }

@@ -43,7 +43,8 @@ func parseRecoveryCode(typed string) (string, bool) {
 
 // useRecoveryCode does not need the TOTP secret, so it also works after the storage key was lost.
 func (c *call) useRecoveryCode(a account, code string, wrong error) error {
-	used, err := value[bool](c.ctx, c.db, `SELECT queengate.use_recovery_code($1, $2)`, a.ID, hashRecoveryCode(a.ID, code))
+	used, err := value[bool](c.ctx, c.db, `SELECT queengate.use_recovery_code($1, $2) FROM queengate.act_from($3)`,
+		a.ID, hashRecoveryCode(a.ID, code), c.clientAddr().String())
 	if err == nil && !used {
 		c.recordFailure(a, wrongRecoveryCode)
 		return wrong
@@ -64,5 +65,5 @@ func (c *call) replaceRecoveryCodes(in wire.RecoveryCodesReplace) (out wire.Reco
 		return out, err
 	}
 	codes, hashes := newRecoveryCodes(a.ID)
-	return wire.RecoveryCodes{OK: true, Codes: codes}, c.db.execAs(c.ctx, a, `SELECT queengate.set_recovery_codes($1, $2)`, a.ID, hashes)
+	return wire.RecoveryCodes{OK: true, Codes: codes}, c.execAs(a, `SELECT queengate.set_recovery_codes($1, $2)`, a.ID, hashes)
 }

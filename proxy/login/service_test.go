@@ -57,7 +57,7 @@ func TestLoginOverlappingAPasswordChangeFails(t *testing.T) {
 	checked, err := db.account(ctx, "a@example.com")
 	must(t, err)
 	must(t, db.exec(ctx, "SELECT queengate.set_password($1, $2, NULL)", checked.ID, Hash("new")))
-	if err := db.execAs(ctx, checked, "SELECT 1"); err != errCredentialsChanged {
+	if err := db.execAs(ctx, checked, "", "SELECT 1"); err != errCredentialsChanged {
 		t.Errorf("got %v, want %v", err, errCredentialsChanged)
 	}
 }

@@ -96,7 +96,7 @@ func (c *call) startSession(a account, method string) (wire.Me, error) {
 	if method == methodPending {
 		ttl = ssoTTL
 	}
-	err := c.db.execAs(c.ctx, a, `SELECT queengate.start_session($1, $2, $3, $4, $5, $6, nullif($7, ''))`,
+	err := c.execAs(a, `SELECT queengate.start_session($1, $2, $3, $4, $5, $6, nullif($7, ''))`,
 		a.ID, token.Hash(), method, c.clientAddr().String(), strings.ToValidUTF8(c.r.UserAgent(), "?"), ttl, c.secondFactor)
 	if _, err = c.applied(err); err != nil {
 		return wire.Me{}, err
@@ -198,10 +198,10 @@ func (c *call) endSession() (wire.OK, error) {
 }
 
 func (c *call) revoke(a account, id uuid.UUID) (wire.OK, error) {
-	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.end_sessions($1, $2)`, a.ID, id))
+	return c.applied(c.execAs(a, `SELECT queengate.end_sessions($1, $2)`, a.ID, id))
 }
 
 func (c *call) endOtherSessions() (wire.OK, error) {
 	a := c.session.Account
-	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.end_sessions($1, p_except => $2)`, a.ID, c.session.ID))
+	return c.applied(c.execAs(a, `SELECT queengate.end_sessions($1, p_except => $2)`, a.ID, c.session.ID))
 }

@@ -178,7 +178,7 @@ func (c *call) leave(in wire.Confirmation) (wire.OK, error) {
 		return done, badField("confirm", "must be the slug of your tenant")
 	}
 	a := c.session.Account
-	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.leave_tenant($1)`, a.ID))
+	return c.applied(c.execAs(a, `SELECT queengate.leave_tenant($1)`, a.ID))
 }
 
 var slugWord = regexp.MustCompile(`[a-z0-9]+`)

@@ -124,7 +124,7 @@ func (c *call) finishSSO() string {
 func (c *call) endReplacedSession() {
 	old, err := c.findSession(c.ctx, Token(c.cookie(c.r, sessionCookie)))
 	if err == nil {
-		err = c.db.execAs(c.ctx, old.Account, `SELECT queengate.end_sessions($1, $2)`, old.Account.ID, old.ID)
+		err = c.execAs(old.Account, `SELECT queengate.end_sessions($1, $2)`, old.Account.ID, old.ID)
 	}
 	if err != nil && !errors.Is(err, errNoSession) {
 		c.opts.Log.Warn("could not end the replaced session", "request_id", c.r.Header.Get(wire.HeaderRequestID), "err", err)
@@ -139,8 +139,8 @@ func (c *call) loginIdentity(who identity, invite Token, next string) string {
 	}
 	// An address that the parser refuses must match exactly: Unicode case mapping could turn it into someone else's.
 	a, err := value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.sso_user($1, $2,
-		CASE WHEN $4::text IS NULL THEN lower(nullif($3, '') COLLATE "C") COLLATE "default" ELSE queengate.stored_email($3, $4) END, $5)))`,
-		c.sso.id(), who.subject, who.email, parse.OptionalEmail(who.email), inviteHash)
+		CASE WHEN $4::text IS NULL THEN lower(nullif($3, '') COLLATE "C") COLLATE "default" ELSE queengate.stored_email($3, $4) END, $5)))
+		FROM queengate.act_from($6)`, c.sso.id(), who.subject, who.email, parse.OptionalEmail(who.email), inviteHash, c.clientAddr().String())
 	switch {
 	case err == nil:
 	case wire.AsError(err).Code.Status() >= 500:

@@ -88,10 +88,10 @@ var errCredentialsChanged = wire.Errorf(wire.Unauthorized, "the account's creden
 
 // execAs runs a statement with the user as the audited actor. It fails if the credentials have changed since a was read,
 // so a login that overlaps a password reset cannot outlast it.
-func (db *store) execAs(ctx context.Context, a account, sql string, args ...any) error {
+func (db *store) execAs(ctx context.Context, a account, client, sql string, args ...any) error {
 	return db.do(ctx, func(ctx context.Context) error {
 		return pg.Tx(ctx, db.pool.Pool, func(tx pgx.Tx) error {
-			if _, err := tx.Exec(ctx, `SELECT queengate.lock_changes(), queengate.act_as('user', $1)`, a.ID.String()); err != nil {
+			if _, err := tx.Exec(ctx, `SELECT queengate.lock_changes(), queengate.act_as('user', $1), queengate.act_from($2)`, a.ID.String(), client); err != nil {
 				return err
 			}
 			var current account

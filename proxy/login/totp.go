@@ -111,11 +111,11 @@ func (c *call) setupTOTP(in wire.TOTPSetup) (out wire.TOTPSecret, err error) {
 	}
 	out = wire.TOTPSecret{Secret: key.Secret(), URI: key.URL(), QRCode: "data:image/png;base64," + base64.StdEncoding.EncodeToString(qr.Bytes())}
 	if err := c.requireCurrentGateways(c.ctx); errors.Is(err, errOldGateways) {
-		return out, c.db.execAs(c.ctx, a, `SELECT queengate.begin_totp($1, $2, NULL)`, a.ID, key.Secret())
+		return out, c.execAs(a, `SELECT queengate.begin_totp($1, $2, NULL)`, a.ID, key.Secret())
 	} else if err != nil {
 		return out, err
 	}
-	return out, c.db.execAs(c.ctx, a, `SELECT queengate.begin_totp($1, NULL, $2)`, a.ID, c.encryptTOTP(a.ID, key.Secret()))
+	return out, c.execAs(a, `SELECT queengate.begin_totp($1, NULL, $2)`, a.ID, c.encryptTOTP(a.ID, key.Secret()))
 }
 
 func (c *call) enableTOTP(in wire.TOTPCode) (wire.RecoveryCodes, error) {
@@ -129,7 +129,7 @@ func (c *call) enableTOTP(in wire.TOTPCode) (wire.RecoveryCodes, error) {
 	}
 	var hashes [][]byte
 	out.Codes, hashes = newRecoveryCodes(a.ID)
-	_, err := c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.enable_totp($1, $2), queengate.set_recovery_codes($1, $3)`, a.ID, c.session.ID, hashes))
+	_, err := c.applied(c.execAs(a, `SELECT queengate.enable_totp($1, $2), queengate.set_recovery_codes($1, $3)`, a.ID, c.session.ID, hashes))
 	return out, err
 }
 
@@ -141,5 +141,5 @@ func (c *call) disableTOTP(in wire.TOTPDisable) (wire.OK, error) {
 	if err := c.confirmCode(a, in.Code, errWrongCodeField); err != nil {
 		return done, err
 	}
-	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.disable_totp($1)`, a.ID))
+	return c.applied(c.execAs(a, `SELECT queengate.disable_totp($1)`, a.ID))
 }

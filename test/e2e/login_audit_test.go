@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 
@@ -65,4 +66,31 @@ func TestLoginsAreAudited(t *testing.T) {
 	admin.want(400, "POST /auth/password", m{"current_password": otherPassword, "new_password": otherPassword})
 	op.exec(t, "SELECT queengate.sweep_records()")
 	wantEntries(admin, 1)
+}
+
+func TestChangesAreAuditedWithTheClientAddress(t *testing.T) {
+	t.Parallel()
+	op := startLogins(t, testkit.FreeAddr(t))
+	slug, _ := op.newTenant()
+	_, admin := op.newMember(slug, "admin")
+	from := header("X-Forwarded-For", "203.0.113.7")
+	admin, visitor := admin.with(from), op.anonymous().with(from)
+	admin.ownKey(slug).with(from).want(201, "POST /api/console/keys", `{"name":"second","scopes":["read"]}`)
+	admin.want(200, "PUT /api/console/issuers/ci", `{"issuer":"https://id.invalid","audience":"q","rules":[]}`)
+	visitor.want(200, "POST /auth/invite", m{"token": admin.invite("new@example.com"), "password": memberPassword})
+	reset := admin.want(200, "POST /api/console/members/new@example.com/reset", nil).linkToken()
+	visitor.want(200, "POST /auth/reset", m{"token": reset, "password": otherPassword})
+	admin.enableTOTP()
+	for _, action := range []string{"api_key_issued", "api_key_issued&actor=user", "issuer_set", "cluster_role_granted", "password_changed", "totp_enabled"} {
+		admin.get("/api/console/audit?limit=1&action=" + action).has(`{"items":[{"meta":{"client":"203.0.113.7"}}]}`)
+	}
+
+	office := header("X-Forwarded-For", "198.51.100.9")
+	op.want(201, "POST /users", m{"email": "staff@example.com", "tenant": slug, "is_operator": true, "password": memberPassword})
+	op.loggedIn("staff@example.com", memberPassword).with(office).ownKey(slug)
+	op.with(office).usingNewKey(slug, `"scopes": ["read"]`)
+	if log := admin.get("/api/console/audit").body; bytes.Contains(log, []byte("198.51.100.9")) {
+		t.Errorf("the tenant can read an operator's address: %s", log)
+	}
+	op.with(office).scoped("audit").get("/audit?limit=1").has(`{"items":[{"meta":{"client":"198.51.100.9"}}]}`)
 }

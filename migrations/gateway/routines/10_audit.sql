@@ -20,6 +20,34 @@ AS $$
     SELECT set_config('queengate.actor', p_actor, true), set_config('queengate.actor_id', coalesce(p_actor_id, ''), true)
 $$;
 
+-- act_from gives the IP address of the client that this transaction acts for.
+CREATE OR REPLACE FUNCTION queengate.act_from(p_client text) RETURNS void
+LANGUAGE sql
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT set_config('queengate.client', p_client, true)
+$$;
+
+-- audit_client returns that address as part of an entry's meta. A tenant's entries get only those of its own users and API keys,
+-- never an operator's.
+CREATE OR REPLACE FUNCTION queengate.audit_client(p_tenant uuid) RETURNS jsonb
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    c_client CONSTANT text := nullif(current_setting('queengate.client', true), '');
+    v_actor  uuid;
+BEGIN
+    IF c_client IS NOT NULL THEN
+        v_actor := nullif(current_setting('queengate.actor_id', true), '');
+        IF p_tenant IS NULL OR p_tenant = queengate.login_audit_tenant(v_actor) OR EXISTS (SELECT FROM queengate.api_keys WHERE id = v_actor) THEN
+            RETURN jsonb_build_object('client', c_client);
+        END IF;
+    END IF;
+    RETURN '{}';
+END
+$$;
+
 CREATE OR REPLACE FUNCTION queengate.record_operation(
     p_tenant uuid, p_cluster uuid, p_actor text, p_actor_id text, p_action text, p_target text,
     p_meta jsonb DEFAULT '{}') RETURNS uuid
@@ -40,7 +68,7 @@ AS $$
     SELECT queengate.record_operation(p_tenant, p_cluster,
         coalesce(nullif(current_setting('queengate.actor', true), ''), 'system'),
         nullif(current_setting('queengate.actor_id', true), ''),
-        p_action, p_target, p_meta)
+        p_action, p_target, queengate.audit_client(p_tenant) || coalesce(p_meta, '{}'))
 $$;
 
 -- audit_horizon returns a time before which no further entry can appear. It reads the locks that audit_clock takes.
