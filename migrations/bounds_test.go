@@ -36,6 +36,7 @@ var boundedTables = map[string][]string{
 	"a row per tenant":                                                    {"acme_order_buckets", "billing_accounts"},
 	"a row per cluster":                                                   {"cluster_counts", "expiry_checks", "wipes"},
 	"a few rows per user":                                                 {"billing_members", "cluster_roles", "former_admins", "identities", "recovery_codes", "tenant_owners"},
+	"at most one row":                                                     {"service_settings"},
 	"a row per task":                                                      {"leases"},
 	"the last 1,000, see begin_epoch":                                     {"epochs"},
 	"the last six, see package presence":                                  {"incarnation_heartbeats"},

@@ -47,6 +47,7 @@ create_plan('p', 'P'), set_plan_cell_class('p', 'dedicated'), delete_plan('p'), 
 set_plan_offer('free', '{"currency": "EUR"}', true)
 apply_price_changes()
 create_operator('op@example.com'), recover_operator('op@example.com', @password, true), set_operator('op@example.com', true)
+set_operator_totp_requirement(true)
 revoke_operator_key(issue_operator_key('k', sha256('o'), 'OOOOOOOO', '{plans}'))
 bootstrap_tenant('new', NULL, 'new', 'free', least_loaded_cell('free'), 'new@example.com'), warn_of_new_cluster(@cluster)
 begin_signup('s', 'signup@example.com', 'sso', 'signup'), complete_signup('s', 'signup', 'S', 'UTC', 'free', '{eu1}', NULL)

@@ -46,6 +46,9 @@ type Me struct {
 
 	TenantRequiresTOTP bool `json:"tenant_requires_totp,omitzero"`
 	TOTPSetupRequired  bool `json:"totp_setup_required,omitzero"` // the user has no access, and Clusters is empty, until TOTP is on
+
+	ServiceRequiresTOTP bool `json:"service_requires_totp,omitzero"` // the user is an operator, and operators need a second factor
+	RecoveryLogin       bool `json:"recovery_login,omitzero"`        // this session can turn TOTP off or replace the recovery codes without a code
 }
 
 // MeCluster is a cluster on which the user has a role.
@@ -147,7 +150,7 @@ type TOTPCode struct {
 // TOTPDisable turns TOTP off.
 type TOTPDisable struct {
 	Password string `json:"password"`
-	Code     string `json:"code"`
+	Code     string `json:"code" required:"false" doc:"Not needed while /auth/me has recovery_login."`
 }
 
 // SSORedirect is the identity provider's address that the browser must open.

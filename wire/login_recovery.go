@@ -9,5 +9,5 @@ type RecoveryCodes struct {
 // RecoveryCodesReplace asks for new recovery codes in place of all earlier ones.
 type RecoveryCodesReplace struct {
 	Password string `json:"password"`
-	Code     string `json:"code" doc:"From the authenticator app, or a recovery code."`
+	Code     string `json:"code" required:"false" doc:"From the authenticator app, or a recovery code. Not needed while /auth/me has recovery_login."`
 }

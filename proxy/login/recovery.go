@@ -58,10 +58,7 @@ func (c *call) replaceRecoveryCodes(in wire.RecoveryCodesReplace) (out wire.Reco
 	if !a.TOTPEnabled {
 		return out, wire.Errorf(wire.Conflict, "turn on two-factor authentication first")
 	}
-	if err := c.confirmIdentity(in.Password); err != nil {
-		return out, err
-	}
-	if err := c.confirmCode(a, in.Code, errWrongCodeField); err != nil {
+	if err := c.confirmBothFactors(in.Password, in.Code); err != nil {
 		return out, err
 	}
 	codes, hashes := newRecoveryCodes(a.ID)

@@ -36,7 +36,7 @@ type session struct {
 	ExpiresAt time.Time `json:"expires_at"`
 	CheckedAt time.Time `json:"checked_at"` // by the database's clock, which also dates revocations
 	Account   account
-	// MissingTOTP limits the session to the user's own account, because the tenant requires a second factor.
+	// MissingTOTP limits the session to the user's own account, because the tenant or the service requires a second factor.
 	MissingTOTP bool `json:"missing_totp"`
 }
 
@@ -127,14 +127,16 @@ const sqlMe = `
 		'owner', queengate.is_owner(u.id), 'payment_missing', $5 AND t.id IS NOT NULL AND t.external_id IS NULL, 'tenant_delete_at', t.delete_at,
 		'clusters', (SELECT jsonb_agg(m) FROM (SELECT * FROM mine ORDER BY slug LIMIT $3) m),
 		'more_clusters', (SELECT count(*) > $3 FROM mine), 'tenant_requires_totp', t.require_totp AND NOT u.is_operator,
+		'service_requires_totp', u.is_operator AND queengate.operators_need_totp(), 'recovery_login', queengate.login_replaces_code($6, $7),
 		'acting_cluster', (SELECT to_jsonb(m) FROM mine m WHERE $2 IN (id::text, slug) ORDER BY slug = $2 LIMIT 1))
 	FROM queengate.account($1) u LEFT JOIN queengate.tenants t ON t.id = u.tenant_id`
 
 func (c *call) me() (wire.Me, error) {
 	acting := strings.ToLower(c.r.Header.Get(wire.HeaderActCluster))
-	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters, c.opts.SignUpPlans, c.opts.PaymentURL != "")
+	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters, c.opts.SignUpPlans, c.opts.PaymentURL != "",
+		c.session.ID, freshLoginAge)
 	me.ExpiresAt, me.ActClusterHeader = c.session.ExpiresAt, wire.HeaderActCluster
-	if c.session.MissingTOTP && (len(me.Clusters) > 0 || me.Owner || me.Billing) { // a removed member has nothing to enrol for
+	if c.session.MissingTOTP && (len(me.Clusters) > 0 || me.Owner || me.Billing || me.IsOperator) { // a removed member has nothing to enrol for
 		me.TOTPSetupRequired, me.Clusters, me.ActingCluster = true, nil, nil
 	}
 	return me, err

@@ -92,6 +92,19 @@ func (c *call) confirmIdentity(password string) error {
 	return c.confirmPassword("password", password)
 }
 
+// confirmBothFactors guards changes to a second factor that is on. A login with a recovery code can take the place of the code.
+func (c *call) confirmBothFactors(password, code string) error {
+	if err := c.confirmIdentity(password); err != nil {
+		return err
+	}
+	if code == "" {
+		if replaced, err := value[bool](c.ctx, c.db, `SELECT queengate.login_replaces_code($1, $2)`, c.session.ID, freshLoginAge); err != nil || replaced {
+			return err
+		}
+	}
+	return c.confirmCode(c.session.Account, code, errWrongCodeField)
+}
+
 func (c *call) setupTOTP(in wire.TOTPSetup) (out wire.TOTPSecret, err error) {
 	if err := c.confirmIdentity(in.Password); err != nil {
 		return out, err
@@ -135,10 +148,7 @@ func (c *call) enableTOTP(in wire.TOTPCode) (wire.RecoveryCodes, error) {
 
 func (c *call) disableTOTP(in wire.TOTPDisable) (wire.OK, error) {
 	a := c.session.Account
-	if err := c.confirmIdentity(in.Password); err != nil {
-		return done, err
-	}
-	if err := c.confirmCode(a, in.Code, errWrongCodeField); err != nil {
+	if err := c.confirmBothFactors(in.Password, in.Code); err != nil {
 		return done, err
 	}
 	return c.applied(c.execAs(a, `SELECT queengate.disable_totp($1)`, a.ID))

@@ -67,3 +67,38 @@ func TestLoginRecoveryCodes(t *testing.T) {
 	member.want(200, "POST /auth/totp/disable", m{"password": memberPassword, "code": fresh[1]})
 	member.get("/auth/me").has(`{"totp_enabled":false,"recovery_codes_left":0}`)
 }
+
+func TestLoginWithARecoveryCodeCanReplaceTheDevice(t *testing.T) {
+	t.Parallel()
+	op := startLogins(t, testkit.FreeAddr(t))
+	slug, _ := op.newTenant()
+	email, member := op.newMember(slug, "viewer")
+	const disable, replace = "POST /auth/totp/disable", "POST /auth/totp/recovery-codes"
+	const age = "UPDATE queengate.sessions SET created_at = now() - interval '6 minutes'"
+	password, device := m{"password": memberPassword}, member.enableTOTP()
+	logIn := func(code string) adminClient {
+		r := op.anonymous().want(200, "POST /auth/login", m{"email": email, "password": memberPassword, "code": code})
+		cookie, _, _ := strings.Cut(r.header.Get("Set-Cookie"), ";")
+		return member.with(header("Cookie", cookie))
+	}
+	logIn(device()).want(400, disable, password)
+
+	codes := decode[wire.RecoveryCodes](t, member.want(200, replace, m{"password": memberPassword, "code": device()}).body).Codes
+	stale := logIn(codes[0])
+	op.exec(t, age)
+	stale.want(400, disable, password)
+	fresh := logIn(codes[1])
+	codes = decode[wire.RecoveryCodes](t, fresh.want(200, replace, password).body).Codes
+	fresh.want(400, disable, password) // its code is of the earlier set
+
+	var last adminClient
+	for _, code := range codes {
+		last = logIn(code)
+	}
+	op.exec(t, age)
+	last.get("/auth/me").has(`{"recovery_login":true,"recovery_codes_left":0}`)
+	stale.want(400, disable, password)
+	last.want(400, disable, m{"password": otherPassword}).has(`{"field":"password"}`)
+	last.want(200, disable, password)
+	logIn(last.enableTOTP()())
+}

@@ -26,8 +26,8 @@ BEGIN
     PERFORM queengate.lock_changes();
     PERFORM queengate.end_sessions(p_user, id)
         FROM (SELECT id FROM queengate.sessions WHERE user_id = p_user ORDER BY created_at DESC OFFSET 99) oldest;
-    INSERT INTO queengate.sessions (token_hash, user_id, method, address, user_agent, expires_at)
-        VALUES (p_token_hash, p_user, p_method, p_address, left(p_user_agent, 200), now() + p_ttl);
+    INSERT INTO queengate.sessions (token_hash, user_id, method, address, user_agent, expires_at, recovery_login)
+        VALUES (p_token_hash, p_user, p_method, p_address, left(p_user_agent, 200), now() + p_ttl, p_second_factor IS NOT DISTINCT FROM 'recovery_code');
     IF p_method <> 'pending' THEN
         UPDATE queengate.users SET last_login_at = now() WHERE id = p_user;
         PERFORM queengate.audit(queengate.login_audit_tenant(p_user), NULL, 'login', p_user::text,
@@ -169,6 +169,7 @@ BEGIN
     END IF;
     DELETE FROM queengate.recovery_codes WHERE user_id = p_user;
     INSERT INTO queengate.recovery_codes SELECT p_user, unnest(p_hashes);
+    UPDATE queengate.sessions SET recovery_login = false WHERE user_id = p_user AND recovery_login;
     PERFORM queengate.audit(v_user.tenant_id, NULL, 'recovery_codes_created', p_user::text);
 END
 $$;
@@ -189,6 +190,17 @@ BEGIN
         jsonb_build_object('left', (SELECT count(*) FROM queengate.recovery_codes WHERE user_id = p_user)));
     RETURN true;
 END
+$$;
+
+-- login_replaces_code reports whether a session may change the second factor without another code. It must have begun with a recovery
+-- code, and be fresh unless none is left: its user could not log in again.
+CREATE OR REPLACE FUNCTION queengate.login_replaces_code(p_session uuid, p_fresh interval) RETURNS boolean
+LANGUAGE sql STABLE
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.sessions s JOIN queengate.users u ON u.id = s.user_id
+        WHERE s.id = p_session AND s.recovery_login AND u.totp_enabled
+            AND (s.created_at >= now() - p_fresh OR NOT EXISTS (SELECT FROM queengate.recovery_codes WHERE user_id = u.id)))
 $$;
 
 -- sso_user returns the account of an identity. A new identity is linked by p_email, which is NULL unless the provider has

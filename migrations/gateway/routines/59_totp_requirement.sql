@@ -1,4 +1,4 @@
--- A tenant's requirement of a second factor: docs/adr/0070-required-second-factor.md.
+-- Requiring a second factor of a tenant's members, or of operators: docs/adr/0070-required-second-factor.md.
 --
 -- Queue routes check a session's bearer tokens without the database. Whenever a user joins users_missing_totp, their sessions
 -- therefore end, which revokes those tokens. Their next session gets no token before they have enrolled.
@@ -23,6 +23,34 @@ BEGIN
 END
 $$;
 
+CREATE OR REPLACE FUNCTION queengate.operators_need_totp() RETURNS boolean
+LANGUAGE sql STABLE
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.service_settings WHERE require_operator_totp)
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.set_operator_totp_requirement(p_required boolean) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_blocked uuid[];
+BEGIN
+    PERFORM queengate.lock_changes();
+    v_blocked := ARRAY(SELECT id FROM queengate.users WHERE is_operator AND NOT totp_enabled AND p_required);
+    IF p_required = queengate.operators_need_totp() THEN
+        RETURN;
+    ELSIF current_setting('queengate.actor_id', true) = ANY (v_blocked::text[]) THEN
+        RAISE EXCEPTION 'turn on two-factor authentication for your own account first' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    INSERT INTO queengate.service_settings (require_operator_totp) VALUES (p_required)
+        ON CONFLICT (only_row) DO UPDATE SET require_operator_totp = p_required;
+    PERFORM queengate.audit(NULL, NULL, 'operator_totp_requirement_set', NULL, jsonb_build_object('from', NOT p_required, 'to', p_required));
+    PERFORM queengate.end_sessions(id) FROM unnest(v_blocked) id;
+END
+$$;
+
 CREATE OR REPLACE FUNCTION queengate.end_sessions_missing_totp() RETURNS trigger
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -33,5 +61,5 @@ BEGIN
 END
 $$;
 CREATE OR REPLACE TRIGGER totp_requirement AFTER UPDATE OF totp_enabled, is_operator ON queengate.users
-    FOR EACH ROW WHEN (OLD.totp_enabled OR OLD.is_operator) EXECUTE FUNCTION queengate.end_sessions_missing_totp();
+    FOR EACH ROW WHEN (OLD.totp_enabled OR OLD.is_operator OR NEW.is_operator) EXECUTE FUNCTION queengate.end_sessions_missing_totp();
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

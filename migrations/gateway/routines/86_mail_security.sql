@@ -122,6 +122,9 @@ BEGIN
         PERFORM queengate.queue_security_mail(NEW, u, c_shared) FROM queengate.users u WHERE u.tenant_id = NEW.tenant_id
             AND (starts_with(NEW.action, 'tenant_') OR queengate.is_owner(u.id)
                 OR EXISTS (SELECT FROM queengate.cluster_roles WHERE user_id = u.id AND cluster_id = coalesce(NEW.cluster_id, cluster_id)));
+    ELSIF NEW.action = 'operator_totp_requirement_set' THEN
+        PERFORM queengate.queue_security_mail(NEW, u, format('Operators %s need two-factor authentication',
+            CASE NEW.meta ->> 'to' WHEN 'true' THEN 'now' ELSE 'no longer' END)) FROM queengate.users u WHERE u.is_operator;
     ELSIF NEW.target ~ '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
         PERFORM queengate.queue_security_mail(NEW, u, queengate.personal_notice(NEW, u, c_tenant, c_cluster))
         FROM queengate.users u WHERE u.id = NEW.target::uuid AND u.created_at <> now();
