@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The rules in this file are about what only a gateway knows: a cluster's status, plan, schedules and keys.
+// The rules in this file are about what only a gateway knows: a cluster's status, plan, schedules, keys and webhooks.
 
 // Sentences that the event cluster.status_changed has too.
 const (
@@ -103,5 +103,14 @@ func OfKey(name, publicID string, expires time.Time) Finding {
 	return Finding{
 		ID: ID(ExpiringKey, publicID), Kind: ExpiringKey, Severity: Warning, Page: "keys", Expires: expires,
 		Text: subject + " expires on " + FormatTime(expires), Ended: subject + " was rotated or revoked", Expired: subject + " has expired",
+	}
+}
+
+// OfWebhook returns the finding for a webhook that its receiver has disabled.
+func OfWebhook(id, host string) Finding {
+	subject := "The webhook to " + Name(host)
+	return Finding{
+		ID: ID(Webhook, id), Kind: Webhook, Severity: Warning, Page: Page("webhooks/detail", "id", id),
+		Text: subject + " was disabled, because it responded with 410 Gone", Ended: subject + " was enabled or deleted",
 	}
 }

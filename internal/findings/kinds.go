@@ -13,6 +13,7 @@ const (
 	Limit       = "limit"
 	Refusals    = "refusals"
 	ExpiringKey = "expiring_key"
+	Webhook     = "disabled_webhook"
 	Status      = "status"
 	Deletion    = "deletion"
 	Closed      = "closed_account"
@@ -60,6 +61,7 @@ var Kinds = map[string]Kind{
 	Limit:       {guide: "/docs/guides/handle-limits", WarnedBy: "quota.threshold_reached"},
 	Refusals:    {guide: "/docs/guides/refusals"},
 	ExpiringKey: {guide: "/docs/guides/authentication", rest: "expiring key", restPage: "keys", WarnedBy: "key.expiring"},
+	Webhook:     {guide: "/docs/guides/webhooks", rest: "disabled webhook", restPage: "webhooks"},
 	Status:      {Account: true, CoveredBy: "cluster.status_changed"},
 	Deletion:    {guide: "/docs/guides/organization", Account: true, CoveredBy: "cluster.status_changed"},
 	Closed:      {guide: "/docs/guides/organization", Account: true, CoveredBy: "cluster.status_changed"},

@@ -4,13 +4,13 @@ package control
 
 const uuidPattern = `'^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$'`
 
-// targets are the objects that entries name by id. A webhook is named by its host, since the rest of its URL may be a secret.
+// targets are the objects that entries name by id.
 const targets = `(SELECT id, email::text AS name, former_tenants || tenant_id AS tenants, NULL::uuid AS cluster_id FROM queengate.users
 	UNION ALL SELECT id, name::text, NULL, NULL FROM queengate.operator_keys
 	UNION ALL SELECT id, name::text, NULL, cluster_id FROM queengate.billed_keys
 	UNION ALL SELECT id, name::text, ARRAY[tenant_id], NULL FROM queengate.issuers
 	UNION ALL SELECT id, email::text, NULL, cluster_id FROM queengate.login_links
-	UNION ALL SELECT id, substring(url FROM '//(?:[^/?#]*@)?([^/?#]*)'), NULL, cluster_id FROM queengate.webhooks) t`
+	UNION ALL SELECT id, queengate.webhook_host(url), NULL, cluster_id FROM queengate.webhooks) t`
 
 const actors = `(SELECT id, email::text AS name, former_tenants || tenant_id AS tenants FROM queengate.users
 	UNION ALL SELECT id, name::text, NULL FROM queengate.operator_keys

@@ -19,7 +19,7 @@ type paragraph struct {
 	fields struct {
 		eventtext.Data
 		Severity, Outcome string
-		Digest            bool
+		Digest, Operator  bool
 	}
 }
 
@@ -34,7 +34,9 @@ func compose(site eventtext.Site, n *notification) mailer.Message {
 		body.WriteString(p.text(site) + "\n")
 	}
 	body.WriteString(limitNotices(n.topic, all))
-	if slices.ContainsFunc(all, func(p *paragraph) bool { return !p.fields.Final }) {
+	if !slices.ContainsFunc(all, func(p *paragraph) bool { return !p.fields.Operator }) {
+		body.WriteString("-- \nSent by Queengate to all operators.\n")
+	} else if slices.ContainsFunc(all, func(p *paragraph) bool { return !p.fields.Final }) {
 		message.Unsubscribe = site.PublicURL + findings.Link("notifications", lead.fields.Cluster)
 		body.WriteString("-- \nSent by Queengate. To choose your emails or switch them off, open\n" + message.Unsubscribe + "\n")
 	} else {

@@ -117,6 +117,20 @@ func TestRequiringASecondFactorIsMailedToAllMembers(t *testing.T) {
 	s.wantMail("ann"+subject, "sam"+subject, "vic"+subject)
 }
 
+func TestOperatorsAreMailedAboutTheirSecondFactorAndWebhooks(t *testing.T) {
+	s := newSecurityServer(t)
+	s.query("SELECT queengate.create_operator('ops@example.com')::text")
+	s.query("SELECT queengate.set_operator_totp_requirement(true)")
+	s.wantMail("ops: Security notice: Operators now need two-factor authentication")
+
+	s.query("SELECT queengate.create_webhook(gen_random_uuid(), NULL, 'https://u:secret@hooks.invalid/secret', NULL, true, '')")
+	const gone = `SELECT queengate.record_webhook_attempt(NULL, id, leased_until, '{"status": 410}', 'failed', NULL) FROM queengate.webhooks`
+	s.query(gone)
+	s.wantBody(s.wantMail("ops: The service needs attention"), "webhook to hooks.invalid was disabled", "/dashboard/admin/webhooks/detail?id=", "to all operators")
+	s.query(gone)
+	s.wantMail()
+}
+
 func TestAFloodOfChangesIsBoundedAndHidesNothing(t *testing.T) {
 	s := newSecurityServer(t)
 	s.query("INSERT INTO queengate.mailboxes SELECT 'vic@example.com', unnest('{problems,account}'::text[]), now(), 0, 99, now() + '1 day' RETURNING ''")

@@ -54,7 +54,7 @@ func subject(lead *paragraph, all []*paragraph) string {
 
 func (p *paragraph) subject() string {
 	e := &p.fields
-	about := cmp.Or(e.Cluster, e.Tenant)
+	about := cmp.Or(e.Cluster, e.Tenant, "The service")
 	switch {
 	case p.Type == "statement.issued":
 		return "Your Queengate statement for " + e.Month

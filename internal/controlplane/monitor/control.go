@@ -48,7 +48,7 @@ func (m *Monitor) readControl(ctx context.Context, clusters []*plans.Cluster) (m
 	for _, c := range clusters {
 		r.ids, r.clusters[c.ID] = append(r.ids, c.ID), c
 	}
-	for _, rule := range []func(context.Context) error{r.statuses, r.monthlyQuotas, r.refusals, r.schedules, r.keys} {
+	for _, rule := range []func(context.Context) error{r.statuses, r.monthlyQuotas, r.refusals, r.schedules, r.keys, r.webhooks} {
 		if err := rule(ctx); err != nil {
 			return nil, fmt.Errorf("read findings from the control database: %w", err)
 		}
@@ -144,4 +144,11 @@ func (r *controlReading) keys(ctx context.Context) error {
 		[]any{&name, &publicID, &expires}, func(*plans.Cluster) []findings.Finding {
 			return []findings.Finding{findings.OfKey(name, publicID, expires)}
 		})
+}
+
+func (r *controlReading) webhooks(ctx context.Context) error {
+	var id, host string
+	return r.scan(ctx, `SELECT cluster_id, id::text, queengate.webhook_host(url) FROM queengate.webhooks
+		WHERE cluster_id = ANY ($1) AND gone AND NOT active ORDER BY created_at, id`,
+		[]any{&id, &host}, func(*plans.Cluster) []findings.Finding { return []findings.Finding{findings.OfWebhook(id, host)} })
 }

@@ -105,6 +105,7 @@ func incidentsOf(s *mailServer, w *workload) map[string]incident {
 		findings.Limit:       {words: "the storage quota is full", start: func() { s.storage = 1 << 50 }},
 		findings.Maintenance: {words: "Writes paused", start: func() { s.switches.Push = new(true) }},
 		findings.ExpiringKey: {words: "The API key prod", start: call("issue_api_key(id, 'prod', sha256('k'), 'PROD0000', '{read}', NULL, now() + '6 days')")},
+		findings.Webhook:     {words: "410 Gone", start: func() { s.hook(s.acme).respond(410) }},
 		findings.Status:      {words: "the operator has blocked them", start: call("set_cluster_status(id, 'push_blocked')")},
 		findings.Deletion:    {words: "unless an owner undoes that", start: call("schedule_deletion(tenant_id, id)")},
 		findings.Closed:      {words: "unless an owner reopens it", start: call("schedule_deletion(tenant_id, NULL)")},
@@ -155,8 +156,11 @@ func replayDay(t *testing.T, length int) {
 		if byKind[kind].start == nil {
 			t.Fatalf("add an incident of the kind %s to incidentsOf", kind)
 		}
-		incidents = append(incidents, byKind[kind])
+		if kind != findings.Deletion && kind != findings.Closed {
+			incidents = append(incidents, byKind[kind])
+		}
 	}
+	incidents = append(incidents, byKind[findings.Deletion], byKind[findings.Closed]) // last, because they silence the others
 
 	m, emails := s.gateway(), map[string][]string{}
 	var current *incident

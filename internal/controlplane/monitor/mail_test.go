@@ -117,6 +117,48 @@ func TestSuspensionAndDeletionHaveTheirOwnSubjects(t *testing.T) {
 	h.want("type", slices.Repeat([]string{"cluster.status_changed"}, 7)...)
 }
 
+func TestWebhookIsMailedOnlyIfItsReceiverDisabledIt(t *testing.T) {
+	s := newMailServer(t)
+	w, h := s.gateway(), s.hook(s.acme)
+	setActive := func(active bool) { s.query("SELECT queengate.update_webhook($1, NULL, NULL, $2)", h.id, active) }
+	h.respond(500)
+	s.pass(6, w)
+	s.wantMail()
+	h.respond(410)
+	s.pass(6, w)
+	if m := s.wantMail("ann: acme needs attention"); !strings.Contains(m.Body, "The webhook to hooks.invalid was disabled") {
+		t.Errorf("got:\n%s", m.Body)
+	}
+	setActive(true)
+	s.pass(6, w)
+	s.wantMail("ann: A problem of acme has ended")
+	setActive(false)
+	s.pass(6, w)
+	s.wantMail()
+}
+
+func TestProblemsOfAClosingClusterAreMailedOnlyAfterAnUndo(t *testing.T) {
+	for name, cluster := range map[string]string{"account": "NULL", "cluster": "id"} {
+		t.Run(name, func(t *testing.T) {
+			s := newMailServer(t)
+			w := s.gateway()
+			s.query(addSchedule, s.acme)
+			s.groups = stoppedGroup
+			for _, routine := range []string{"schedule_deletion", "undo_deletion"} {
+				s.query("SELECT queengate."+routine+"(tenant_id, "+cluster+") FROM queengate.clusters WHERE id = $1", s.acme)
+				s.pass(8, w)
+				sent := s.collect()
+				for _, problem := range []string{"The schedule nightly", "stopped reading"} {
+					mailed := slices.ContainsFunc(sent, func(m smtptest.Message) bool { return strings.Contains(m.Body, problem) })
+					if mailed != (routine == "undo_deletion") {
+						t.Errorf("after %s, %q was mailed: %t", routine, problem, mailed)
+					}
+				}
+			}
+		})
+	}
+}
+
 // findingMail takes the sent emails, without the security notices that package mail tests.
 func (s *mailServer) findingMail() []smtptest.Message {
 	return slices.DeleteFunc(s.smtp.Take(), func(m smtptest.Message) bool { return strings.HasPrefix(m.Subject, "Security notice") })

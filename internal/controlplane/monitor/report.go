@@ -48,17 +48,23 @@ type reporter struct {
 	queues         *findings.Queues // nil if they were not read
 	at             clock
 	present, total map[string]int // by kind
+	closing        bool           // the deletion of the cluster or its tenant is scheduled
 }
+
+// expected reports whether a finding is an ordinary result of shutting a cluster down, such as a skipped schedule or a stopped worker.
+// It is not opened or mailed unless the deletion is undone. Messages that expire before their export are still reported.
+func (r *reporter) expected(t *tracked) bool { return r.closing && !t.kind().Account && !t.kind().Past }
 
 // report brings the findings of the sources that were read up to date. It runs no statement if nothing has changed.
 func (m *Monitor) report(ctx context.Context, c *target, found observed, queues *findings.Queues) error {
 	if !c.wants.findings {
 		return nil
 	}
-	r := reporter{m, c, queues, m.clock(), map[string]int{}, map[string]int{}}
+	r := reporter{m, c, queues, m.clock(), map[string]int{}, map[string]int{}, false}
 	for _, t := range c.tracked {
 		if r.total[t.Kind]++; t.state == pending || t.state == open {
 			r.present[t.Kind]++
+			r.closing = r.closing || t.Kind == findings.Deletion || t.Kind == findings.Closed
 		}
 	}
 	missing := maps.Clone(c.tracked)
@@ -66,6 +72,9 @@ func (m *Monitor) report(ctx context.Context, c *target, found observed, queues 
 		for _, f := range found[source] {
 			old := cmp.Or(c.tracked[f.ID], &tracked{source: source, history: history{Kind: f.Kind}})
 			if f.Fading && old.state != open && (old.state != ending || r.at.passed(confirmation+1, old.since)) {
+				continue
+			}
+			if r.expected(old) && (old.state == absent || old.state == pending) {
 				continue
 			}
 			delete(missing, f.ID)
@@ -133,7 +142,7 @@ func (r *reporter) save(ctx context.Context, old, next *tracked, n news) error {
 	} else if next.finding.Severity == findings.Warning {
 		unless = cmp.Or(unless, kind.WarnedBy)
 	}
-	if n.mail && r.opts.SendsMail {
+	if n.mail && r.opts.SendsMail && !r.expected(old) {
 		topic = kind.Topic()
 	}
 	err := r.db.Exec(ctx, `SELECT CASE WHEN queengate.save_finding($1, $2, $3, $4, $5, $6, $7, $8)

@@ -221,6 +221,12 @@ func (w *world) listen(cluster any, events string) *hook {
 	return h
 }
 
+// respond records a failed delivery.
+func (h *hook) respond(status int) {
+	h.query(`SELECT queengate.record_webhook_attempt(NULL, id, leased_until, jsonb_build_object('status', $2::int), 'failed', NULL)
+		FROM queengate.webhooks WHERE id = $1`, h.id, status)
+}
+
 // want compares some columns of the webhook's deliveries, oldest first.
 func (h *hook) want(columns string, want ...string) {
 	h.t.Helper()

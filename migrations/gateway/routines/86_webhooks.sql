@@ -31,7 +31,7 @@ LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     UPDATE queengate.webhooks SET url = coalesce(p_url, url), events = coalesce(p_events, events), active = coalesce(p_active, active),
-        paused_until = DEFAULT
+        paused_until = DEFAULT, gone = gone AND p_active IS NOT TRUE
     WHERE id = p_id;
     SELECT queengate.audit_webhook(p_id, 'webhook_updated');
 $$;
@@ -121,6 +121,28 @@ AS $$
     UPDATE queengate.webhooks SET paused_until = greatest(paused_until, now() + p_for) WHERE id = p_webhook AND url = p_url;
 $$;
 
+-- webhook_host names a webhook in emails and events, since the rest of its URL may be a secret.
+CREATE OR REPLACE FUNCTION queengate.webhook_host(p_url text) RETURNS text
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT coalesce(substring(p_url FROM '//(?:[^/?#]*@)?([^/?#]*)'), '')
+$$;
+
+-- disable_gone_webhook follows a 410. The monitor reports a cluster's webhook as a finding. Operators have no findings, so they are
+-- mailed here, in a form that older gateways can send too.
+CREATE OR REPLACE FUNCTION queengate.disable_gone_webhook(p_id uuid) RETURNS void
+LANGUAGE sql
+SET search_path = pg_catalog, pg_temp
+AS $$
+    WITH disabled AS (UPDATE queengate.webhooks SET gone = true WHERE id = p_id AND active RETURNING cluster_id, url)
+    INSERT INTO queengate.mail_queue (email, topic, type, data)
+    SELECT u.email, 'account', 'finding.opened', jsonb_build_object('operator', true, 'path', '/dashboard/admin/webhooks/detail?id=' || p_id,
+        'summary', format('The operator webhook to %s was disabled, because it responded with 410 Gone', queengate.webhook_host(w.url)))
+    FROM disabled w, queengate.users u WHERE w.cluster_id IS NULL AND u.is_operator;
+    SELECT queengate.update_webhook(p_id, NULL, NULL, false);
+$$;
+
 -- record_webhook_attempt stores the outcome of a claim and ends its lease. It does nothing if another gateway has taken
 -- the lease over. p_retry_in applies if p_status is pending. A response of 410 Gone disables the webhook.
 CREATE OR REPLACE FUNCTION queengate.record_webhook_attempt(
@@ -137,7 +159,7 @@ BEGIN
         next_attempt_at = CASE WHEN p_status = 'pending' THEN now() + p_retry_in END, attempts = (p_attempt || attempts) - 20
     WHERE id = p_id;
     IF p_attempt @> '{"status": 410}' THEN
-        PERFORM queengate.update_webhook(p_webhook, NULL, NULL, false);
+        PERFORM queengate.disable_gone_webhook(p_webhook);
     END IF;
 END
 $$;
