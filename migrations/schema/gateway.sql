@@ -856,6 +856,13 @@ CREATE INDEX schedules_cluster_due ON queengate.schedules USING btree (cluster_i
 CREATE INDEX schedules_due ON queengate.schedules USING btree (due_at);
 CREATE INDEX schedules_failing ON queengate.schedules USING btree (cluster_id, name) WHERE ((last_result ->> 'status'::text) <> 'pushed'::text);
 
+CREATE TABLE queengate.service_settings (
+    only_row boolean NOT NULL DEFAULT true,
+    require_operator_totp boolean NOT NULL,
+    PRIMARY KEY (only_row),
+    CHECK (only_row)
+);
+
 CREATE TABLE queengate.session_keys (
     public_key bytea NOT NULL,
     expires_at timestamp with time zone NOT NULL,
@@ -872,6 +879,7 @@ CREATE TABLE queengate.sessions (
     user_agent text NOT NULL,
     created_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
     expires_at timestamp with time zone NOT NULL,
+    recovery_login boolean NOT NULL DEFAULT false,
     UNIQUE (token_hash),
     PRIMARY KEY (id),
     FOREIGN KEY (user_id) REFERENCES queengate.users(id) ON DELETE CASCADE,
@@ -1096,7 +1104,7 @@ CREATE TABLE queengate.users (
 CREATE INDEX users_operators ON queengate.users USING btree (id) WHERE is_operator;
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, is_operator ON queengate.users FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER check_grant BEFORE UPDATE OF is_operator ON queengate.users FOR EACH ROW WHEN (new.is_operator AND NOT old.is_operator) EXECUTE FUNCTION queengate.check_grant();
-CREATE TRIGGER totp_requirement AFTER UPDATE OF totp_enabled, is_operator ON queengate.users FOR EACH ROW WHEN (old.totp_enabled OR old.is_operator) EXECUTE FUNCTION queengate.end_sessions_missing_totp();
+CREATE TRIGGER totp_requirement AFTER UPDATE OF totp_enabled, is_operator ON queengate.users FOR EACH ROW WHEN (old.totp_enabled OR old.is_operator OR new.is_operator) EXECUTE FUNCTION queengate.end_sessions_missing_totp();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE OF id, is_operator ON queengate.users FOR EACH ROW EXECUTE FUNCTION queengate.log_change('user', 'id');
 
 CREATE TABLE queengate.webhook_alerts (
@@ -1146,6 +1154,7 @@ CREATE TABLE queengate.webhooks (
     created_at timestamp with time zone NOT NULL DEFAULT now(),
     paused_until timestamp with time zone NOT NULL DEFAULT '1970-01-01 00:00:00+00'::timestamp with time zone,
     thresholds jsonb NOT NULL DEFAULT '{}'::jsonb,
+    gone boolean NOT NULL DEFAULT false,
     PRIMARY KEY (id),
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE,
     CHECK (length(url) <= 2048)

@@ -28,7 +28,8 @@ type person struct {
 	Email       string          `json:"email"`
 	UserID      string          `json:"user_id,omitzero" doc:"Absent for someone who is only invited."`
 	Name        string          `json:"name"`
-	OwnerSince  time.Time       `json:"owner_since,omitzero" doc:"Present for an owner."`
+	Owner       bool            `json:"owner"`
+	OwnerSince  time.Time       `json:"owner_since,omitzero" doc:"Only owners and operators see it."`
 	Billing     bool            `json:"billing,omitzero" doc:"Whether they manage billing. Only owners and operators see it."`
 	TOTPEnabled bool            `json:"totp_enabled"`
 	LastLoginAt *time.Time      `json:"last_login_at" etag:"-"`
@@ -68,8 +69,9 @@ const selectPeople = `WITH clusters AS (
 		SELECT email, json_agg(json_build_object('id', c.id, 'slug', slug, 'roles', roles, 'invite', invite, 'key_count', count) ORDER BY slug) AS clusters
 		FROM roles FULL JOIN invites USING (email, cluster_id) FULL JOIN keys USING (email, cluster_id) JOIN clusters c ON c.id = cluster_id GROUP BY 1
 	)
-	SELECT email::text, u.id AS user_id, name, totp_enabled, last_login_at, clusters,
-		(SELECT created_at FROM queengate.tenant_owners WHERE user_id = u.id) AS owner_since, $2 IS NULL AND queengate.manages_billing(u.id) AS billing
+	SELECT email::text, u.id AS user_id, name, totp_enabled, last_login_at, clusters, queengate.is_owner(u.id) AS owner,
+		(SELECT created_at FROM queengate.tenant_owners WHERE user_id = u.id AND $2 IS NULL) AS owner_since,
+		$2 IS NULL AND queengate.manages_billing(u.id) AS billing
 	FROM users u FULL JOIN access USING (email)`
 
 // peopleArgs returns the arguments of selectPeople for what the caller may see.

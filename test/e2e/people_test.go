@@ -111,7 +111,7 @@ func TestPeopleOfOtherClustersAreHiddenFromAdmins(t *testing.T) {
 	admin.want(404, "GET "+ownPeople+"/"+hidden, nil)
 	admin.get(ownPeople + "?q=" + hidden).has(`{"items":[]}`)
 	owner := admin.get(ownPeople+"/"+x.ownerEmail).has(`{"clusters":[{"slug":%q,"key_count":0}]}`, x.staging)
-	if bytes.Contains(owner.body, []byte("billing")) {
-		t.Errorf("an admin sees who manages billing: %s", owner.body)
+	if bytes.Contains(owner.body, []byte("billing")) || bytes.Contains(owner.body, []byte("owner_since")) {
+		t.Errorf("an admin sees fields that are for owners: %s", owner.body)
 	}
 }
