@@ -102,7 +102,8 @@ test('invite, promote, reset and remove a member', async ({ operator, visitor: m
   await tenant.push('orders');
   await operator.open('members', { cluster: tenant.slug });
   const withdrawn = await invite();
-  await operator.act('Withdraw');
+  await operator.manage(Email, 'Withdraw');
+  await operator.save('Withdraw');
   await member.page.goto(withdrawn);
   await member.expectTitle('This link no longer works');
   await member.page.goto(await invite());
@@ -117,9 +118,9 @@ test('invite, promote, reset and remove a member', async ({ operator, visitor: m
   await member.expectTitle('No access');
 
   await operator.page.reload();
-  await operator.click('Roles', operator.row(Email));
+  await operator.manage(Email, 'Roles');
   await operator.save('Save', { viewer: false, consumer: true });
-  await operator.click('Reset password', operator.row(Email));
+  await operator.manage(Email, 'Reset password');
   await operator.click('Create link');
   await member.page.goto(await operator.take('Link'));
   await member.submit('Set password', { 'New password': `new ${password}` });
@@ -127,11 +128,11 @@ test('invite, promote, reset and remove a member', async ({ operator, visitor: m
   await member.go('Messages');
   await expect(member.row('orders')).toContainText('{"order":0}');
 
-  await operator.click('Remove', operator.row(Email));
-  await operator.confirm('Remove member', Email);
+  await operator.manage(Email, 'Remove from cluster');
+  await operator.confirm('Remove from cluster', Email);
   await member.page.reload();
   await member.expectTitle('No access');
-  await operator.click('Roles', operator.row(tenant.email));
+  await operator.manage(tenant.email, 'Roles');
   await operator.submit('Save', { admin: false, viewer: true });
   await operator.expectError(/last admin/);
 });
@@ -196,17 +197,17 @@ test('removing a member leads to their keys, or revokes them @long', async ({ ui
   expect(await ui.take('Command')).toContain('/api/console/audit');
 
   await operator.open('members', { cluster: slug });
-  await operator.click('Remove', operator.row(email));
+  await operator.manage(email, 'Remove from cluster');
   await expect(operator.row('collector')).toBeVisible();
   await operator.expectUsableEverywhere();
-  await operator.confirm('Remove member', email);
+  await operator.confirm('Remove from cluster', email);
   await expect(operator.row('Rotate')).toHaveText([/collector.*Former member/]);
   await operator.expectUsableEverywhere();
 
   await grant(email);
-  await operator.go('Access', 'Members');
-  await operator.click('Remove', operator.row(email));
-  await operator.field('Revoke these keys now').check();
-  await operator.confirm('Remove member', email);
+  await operator.go('Access', 'People');
+  await operator.manage(email, 'Remove from cluster');
+  await operator.field('Revoke 1 key now').check();
+  await operator.confirm('Remove from cluster', email);
   await operator.expectToast('1 key revoked');
 });

@@ -73,7 +73,7 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
       const staging = `${slug}-staging`;
 
       await test.step('invite a colleague', async () => {
-        await ada.go('Access', 'Members');
+        await ada.go('Access', 'People');
         await ada.click('Invite member');
         await ada.save('Invite', { Email: colleague, Role: ['admin'] });
         await bob.page.goto(linkIn(await receive(colleague, 'join the cluster')));
@@ -130,11 +130,16 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
       });
 
       await test.step('give the colleague the billing role', async () => {
-        await ada.go('Organization');
-        await ada.click('Change access');
-        await ada.field('Use a billing role').check();
-        await ada.save('Save', { 'Members with the role': colleague, 'Current password': password });
-        await expect(ada.main).toContainText(`The owners and ${colleague}`);
+        await ada.go('Access', 'People');
+        await ada.manage(colleague, 'Give billing access');
+        await ada.save('Give billing access', { 'Current password': password });
+        await expect(ada.row(colleague)).toContainText('Billing');
+        await ada.expectUsableEverywhere();
+        await ada.act('Stop using the billing role');
+        await expect(ada.row(colleague)).not.toContainText('Billing');
+        await ada.act('Use a billing role');
+        await ada.manage(colleague, 'Give billing access');
+        await ada.save('Give billing access');
         await bob.open('billing');
         await expect(bob.row('Current')).toContainText('Pro');
       });

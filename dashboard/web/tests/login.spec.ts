@@ -85,17 +85,18 @@ test('two-factor authentication @long', async ({ ui, operator, tenant, server })
   const first = await enrol(ui);
   await ui.click('Turn off');
   await ui.save('Turn off', { 'Current password': password, ...first.code });
-  const { code, recovery } = await enrol(ui);
+  const { recovery } = await enrol(ui);
   await ui.logOut();
   await ui.logIn(tenant.email, password);
   await ui.submit('Log in', first.recovery);
   await ui.expectError('wrong or was already used');
   await ui.submit('Log in', recovery);
   await ui.expectTitle('Overview');
-  await ui.open('account');
+  await ui.follow('your account page');
+  await ui.expectUsableEverywhere();
   await expect(ui.main).toContainText('9 unused codes');
   await ui.click('New codes');
-  await ui.submit('Create codes', { 'Current password': password, ...code });
+  await ui.submit('Create codes', { 'Current password': password });
   expect((await ui.take('Recovery codes')).split('\n')).toHaveLength(10);
   await expect(ui.main).toContainText('10 unused codes');
   await operator.open('admin/users/detail', { id: tenant.email });
@@ -109,23 +110,26 @@ test('a confirmation replaces the session and lasts five minutes', async ({ ui, 
   await server.admin('POST', '/users', { email: next, tenant: slug, password });
   await ui.open('account');
   const { code, recovery } = await enrol(ui);
-  await ui.go('Organization');
-  await ui.click('Add owner');
-  await ui.submit('Add owner', { Email: `typo-${next}`, 'Current password': password, ...code });
-  await ui.expectError('no user of this tenant has this address');
+  await ui.open('people', { q: slug });
+  await ui.manage(email, 'End ownership');
+  await ui.submit('End ownership', { 'Current password': password, ...code });
+  await ui.expectError('last owner');
   await expect(ui.field('Authentication code')).toHaveCount(0);
-  await ui.save('Add owner', { Email: next });
+  await ui.click('Cancel');
+  await ui.manage(next, 'Make owner');
+  await ui.save('Make owner');
 
   await ui.page.reload();
-  await ui.click('Remove', ui.row(next));
-  await ui.save('Remove owner');
+  await ui.manage(next, 'End ownership');
+  await ui.save('End ownership');
+  await expect(ui.row(next)).not.toContainText('Owner');
 
   sql(server, `UPDATE queengate.sessions SET created_at = now() - interval '6 minutes' WHERE ${own}`);
-  await ui.click('Add owner');
-  await ui.submit('Add owner', { Email: next });
+  await ui.manage(next, 'Make owner');
+  await ui.submit('Make owner');
   await ui.expectError('confirmation has expired');
-  await ui.save('Add owner', { 'Current password': password, ...recovery });
-  await expect(ui.row(next)).toBeVisible();
+  await ui.save('Make owner', { 'Current password': password, ...recovery });
+  await expect(ui.row(next)).toContainText('Owner');
 
   await ui.go('Access', 'Audit log');
   await expect(ui.row(`Login ${email}`)).toHaveCount(3);
@@ -142,9 +146,10 @@ test('a confirmation leaves other tabs and sessions working', async ({ ui, conte
   await expect(tab.row('orders')).toBeVisible();
   const cookie = (await context.cookies()).map((c) => `${c.name}=${c.value}`).join('; ');
 
-  await ui.open('organization');
-  await ui.click('Add owner');
-  await ui.save('Add owner', { Email: tenant.email, 'Current password': password });
+  await server.admin('POST', `/clusters/${tenant.slug}/invites`, { email: 'guest@example.test', role: 'viewer' });
+  await ui.open('people');
+  await ui.click('Remove', ui.row('guest@'));
+  await ui.save('Remove everywhere', { 'Current password': password });
 
   // A request that was in flight carries the old cookie.
   const response = await context.request.get('/auth/me', { headers: { cookie } });
@@ -163,16 +168,16 @@ test('an owner requires a second factor, and a member enrols @long', async ({ ui
   const email = `member@${slug}.test`;
   await server.admin('POST', '/users', { email, tenant: slug, password });
   await server.admin('POST', `/clusters/${slug}/members`, { email, role: 'viewer' });
-  await ui.open('organization');
+  await ui.open('people');
   await ui.click('Require');
   await ui.follow('your own account');
   const { code } = await enrol(ui);
-  await ui.go('Organization');
+  await ui.go('Access', 'People');
   await ui.click('Require');
   await expect(ui.row(email)).toContainText('Never');
   await ui.expectUsableEverywhere();
   await ui.save('Require', { 'Current password': password, ...code });
-  await expect(ui.main).toContainText('Members without it have no access');
+  await expect(ui.main).toContainText('Those without it have no access');
   await ui.expectUsableEverywhere();
   await ui.logOut();
 
@@ -184,6 +189,26 @@ test('an owner requires a second factor, and a member enrols @long', async ({ ui
   await ui.click('Open the dashboard');
   await ui.expectTitle('Plan and usage');
 });
+
+test('an operator enrols when the service requires a second factor @long', ({ visitor: ui }) =>
+  withServer({}, async (server) => {
+    const email = 'staff@example.test';
+    await server.admin('POST', '/users', { email, is_operator: true, password });
+    await server.admin('PUT', '/two-factor', { required: true });
+    await ui.page.goto(`${server.gateway_url}/dashboard/admin/users`);
+    await ui.logIn(email, password);
+    await expect(ui.main).toContainText('This service requires a second factor');
+    await enrol(ui);
+    await ui.click('Open the dashboard');
+    await ui.act('Make optional');
+    await ui.click('Require');
+    await expect(ui.row(server.admin_email)).toBeVisible();
+    await ui.expectUsableEverywhere();
+    await ui.save('Require');
+    await expect(ui.main).toContainText('Required of every operator');
+    await ui.expectUsableEverywhere();
+    await ui.page.close();
+  }));
 
 test('single sign-on and mailed links @long', async ({ visitor: ui }) => {
   const email = 'sso@example.test';
@@ -216,7 +241,7 @@ test('single sign-on and mailed links @long', async ({ visitor: ui }) => {
       await openMailedLink();
       await ui.submit('Set password', { 'New password': password });
       await ui.logIn(server.admin_email, password);
-      await ui.go('Access', 'Members');
+      await ui.go('Access', 'People');
       await ui.click('Invite member');
       await ui.save('Invite', { Email: email });
       await ui.logOut();
@@ -280,7 +305,7 @@ test('an address in any alphabet logs in, and is told when single sign-on remove
       await server.admin('POST', '/bootstrap', { tenant_slug: 'acme', admin_email: 'admin@acme.test', password });
       await ui.page.goto(server.dashboard_url);
       await ui.logIn('admin@acme.test', password);
-      await ui.go('Access', 'Members');
+      await ui.go('Access', 'People');
       await ui.click('Invite member');
       await ui.submit('Invite', { Email: `Zoë <${email}>` });
       await ui.expectError('before the @');

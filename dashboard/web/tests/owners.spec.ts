@@ -20,8 +20,6 @@ test('a suspension shows its reason, and an owner hands over, leaves and joins a
   await expect(ui.main).not.toContainText(/Could not load|Needs attention/);
   await ui.expectUsableEverywhere();
   await ui.follow('Organization');
-  await expect(ui.row(email)).toContainText('The last owner cannot be removed');
-  await expect(ui.row(email).getByRole('button')).toHaveCount(0);
   await expect(ui.main).toContainText('This cluster is suspended.Invoice <b>7</b> is overdue.');
   await expect(ui.main).toContainText('1 of 7 used');
   await ui.expectUsableEverywhere();
@@ -34,9 +32,11 @@ test('a suspension shows its reason, and an owner hands over, leaves and joins a
   await operator.act('Undo deletion');
 
   await ui.expireConfirmation();
-  await ui.click('Add owner');
+  await ui.follow('People, owners and billing access');
+  await ui.field('Search people').fill(next);
+  await ui.manage(next, 'Make owner');
   await ui.expectUsableEverywhere();
-  await ui.save('Hand over ownership', { Email: next, 'Hand over': true, 'Current password': password });
+  await ui.save('Make owner', { 'Hand over': true, 'Current password': password });
   await expect(ui.sidebar.getByRole('link', { name: 'Organization' })).toHaveCount(0);
   await ui.open('account');
   await ui.click('Leave organization');

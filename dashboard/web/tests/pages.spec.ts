@@ -49,7 +49,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     'Ephemeral queues': [markup, [markup, 'Pending']],
     'Plan and usage': ['Unlimited: Request rate', ['Table', 'Peak storage']],
     'API keys': [markup],
-    Members: [markup],
+    People: [markup],
     Notifications: ['Problems in my clusters'],
     'Audit log': ['Details'],
     Settings: [markup],

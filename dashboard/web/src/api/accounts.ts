@@ -21,7 +21,7 @@ export interface MeCluster {
   delete_at?: string;
 }
 
-interface Account {
+export interface Account {
   email: string;
   name: string;
   totp_enabled: boolean;
@@ -39,6 +39,9 @@ export interface Me extends Account {
   tenant_delete_at?: string;
   has_local_password: boolean;
   tenant_requires_totp?: boolean;
+  service_requires_totp?: boolean;
+  /** Whether this session can change the second factor without a code. */
+  recovery_login?: boolean;
   /** Whether the user has no access until TOTP is on. */
   totp_setup_required?: boolean;
   totp_removed_at?: string;
@@ -56,13 +59,6 @@ export interface User extends Account {
   last_login_at: string | null;
   roles: { cluster_slug: string; role: string }[];
   link?: Link;
-}
-
-export interface Member extends Account {
-  user_id: string;
-  roles: string[];
-  owner?: boolean;
-  last_login_at: string | null;
 }
 
 export interface Invite {

@@ -37,9 +37,14 @@ async function sendWithToken<T>(method: string, url: string, options: Options, r
   }
 }
 
-async function call<T>(method: string, url: string, options: Options, basedOn?: object): Promise<T> {
+async function call<T>(
+  method: string,
+  url: string,
+  options: Options & { cluster?: string },
+  basedOn?: object,
+): Promise<T> {
   if (standalone) return send(method, url, options);
-  const { cluster } = route.get().params;
+  const cluster = options.cluster ?? route.get().params.cluster;
   const etag = basedOn && etagOf(basedOn);
   const headers = {
     ...(cluster && { 'X-Queen-Act-Cluster': encodeURIComponent(cluster) }),
@@ -57,13 +62,16 @@ async function call<T>(method: string, url: string, options: Options, basedOn?: 
   }
 }
 
-/** `basedOn` is a resource that `get` returned. The write is refused if that resource has changed since. */
+/**
+ * `basedOn` is a resource that `get` returned. The write is refused if that resource has changed since.
+ * `cluster` replaces the selected cluster.
+ */
 export const api = {
   get: <T>(url: string, signal?: AbortSignal) => call<T>('GET', url, { signal }),
-  post: <T>(url: string, body?: Options['body']) => call<T>('POST', url, { body }),
+  post: <T>(url: string, body?: Options['body'], cluster?: string) => call<T>('POST', url, { body, cluster }),
   put: <T>(url: string, body: object | string, basedOn?: object) => call<T>('PUT', url, { body }, basedOn),
   patch: <T>(url: string, body: object, basedOn?: object) => call<T>('PATCH', url, { body }, basedOn),
-  delete: <T>(url: string) => call<T>('DELETE', url, {}),
+  delete: <T>(url: string, cluster?: string) => call<T>('DELETE', url, { cluster }),
 };
 
 export function setUser(me: Me, cluster?: string) {

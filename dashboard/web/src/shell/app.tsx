@@ -11,6 +11,7 @@ import { useStore } from '../lib/store';
 import { TOTPRemovedNotice } from '../pages/account/account';
 import { ForgotPassword, SetPassword } from '../pages/account/links';
 import { Login, useLoginOptions } from '../pages/account/login';
+import { RecoveryLoginNotice } from '../pages/account/recovery';
 import { Enrolment } from '../pages/account/totp';
 import { ClusterPauses } from '../pages/cluster/paused';
 import { DialogHost } from '../ui/dialog';
@@ -131,6 +132,7 @@ function Shell({ user }: { user: Query<unknown> }) {
         <SectionTabs page={page} />
         <main ref={main} tabIndex={-1}>
           <TOTPRemovedNotice />
+          <RecoveryLoginNotice />
           {showsPauses && !isClosed() && <ClusterPauses key={params.cluster} />}
           {findRoute(page)?.for !== 'operator' && (
             <>

@@ -21,7 +21,6 @@ import { can, currentCluster, hasOnlyBilling, session, standalone } from '../api
 import { Account } from '../pages/account/account';
 import { ClusterAudit, OperatorAudit } from '../pages/cluster/audit';
 import { Keys } from '../pages/cluster/keys';
-import { Members } from '../pages/cluster/members';
 import { Overview } from '../pages/cluster/overview';
 import { OperatorRefusals } from '../pages/cluster/refusals';
 import { ClusterSettings } from '../pages/cluster/settings';
@@ -37,6 +36,7 @@ import { PlanEditor, Plans } from '../pages/operator/plans';
 import { System } from '../pages/operator/system';
 import { TenantDetail, Tenants } from '../pages/operator/tenants';
 import { UserDetail, UserList } from '../pages/operator/users';
+import { People } from '../pages/organization/people';
 import { DeadLetters } from '../pages/queues/dead-letters';
 import { Queue } from '../pages/queues/detail';
 import { EphemeralDetail, EphemeralQueues } from '../pages/queues/ephemeral';
@@ -57,6 +57,7 @@ export const audiences = {
   queues: { allowed: () => standalone || !!currentCluster() },
   member: { allowed: () => !!currentCluster() },
   admin: { allowed: () => !standalone && can('admin') },
+  adminOrOwner: { allowed: () => (!standalone && can('admin')) || !!session.get().me?.owner },
   operator: { allowed: () => !!session.get().me?.is_operator },
   billing: { allowed: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling() },
   owner: { allowed: () => !!session.get().me?.owner && !session.get().me?.is_operator },
@@ -153,7 +154,8 @@ const sections: Section[] = [
     icon: KeyRound,
     pages: [
       { path: 'keys', title: 'API keys', for: 'admin', page: Keys },
-      { path: 'members', title: 'Members', for: 'admin', page: Members },
+      { path: 'people', title: 'People', for: 'adminOrOwner', page: People },
+      { path: 'members', title: 'Members, owners and billing access', for: 'adminOrOwner', page: People, partOf: 'people' },
       { path: 'audit', title: 'Audit log', for: 'admin', page: ClusterAudit },
     ],
   },
@@ -275,6 +277,7 @@ export const guides: Partial<Record<string, string>> = {
   usage: '/docs/guides/usage',
   billing: '/docs/guides/plans-and-billing',
   keys: '/docs/guides/authentication',
+  people: '/docs/guides/organization',
   members: '/docs/guides/organization',
   audit: '/docs/guides/audit-log',
   settings: '/docs/guides/authentication',

@@ -98,6 +98,12 @@ export class Dashboard {
     await this.save(button, { [label]: name });
   }
 
+  /** Opens one of the dialogs that owners and operators have for a person. */
+  async manage(email: string, action: string) {
+    await this.click('Manage', this.row(email));
+    await this.click(action, this.dialog);
+  }
+
   async logIn(Email: string, Password: string) {
     await this.submit('Log in', { Email, Password });
   }

@@ -3,9 +3,10 @@ import type { LoginSession } from '../../api/accounts';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { session } from '../../api/session';
+import { plural } from '../../lib/format';
 import { href, navigate } from '../../lib/router';
 import { useStore } from '../../lib/store';
-import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
 import { Card, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
@@ -69,9 +70,16 @@ export function Account() {
       <Card
         title="Sessions"
         actions={
-          <Action label="End other sessions" run={() => api.delete('/auth/sessions')} done="Other sessions ended">
+          <ConfirmButton
+            label="End other sessions"
+            scope="account"
+            target={{}}
+            count="All sessions but this one"
+            run={() => api.delete('/auth/sessions')}
+            done="Other sessions ended"
+          >
             Every other browser is logged out.
-          </Action>
+          </ConfirmButton>
         }
       >
         <ListTable<LoginSession>
@@ -84,35 +92,49 @@ export function Account() {
               s.current ? (
                 <Badge tone="good">This session</Badge>
               ) : (
-                <Action label="End session" run={() => api.delete(path`/auth/sessions/${s.id}`)} done="Session ended">
-                  The browser at {s.address} is logged out.
-                </Action>
+                <ConfirmButton
+                  label="End session"
+                  scope="account"
+                  target={{ Address: s.address, Browser: s.user_agent }}
+                  count="1 session"
+                  run={() => api.delete(path`/auth/sessions/${s.id}`)}
+                  done="Session ended"
+                >
+                  That browser is logged out.
+                </ConfirmButton>
               ),
             ),
           ]}
         />
       </Card>
-      {!me.is_operator && !me.owner && me.tenant_slug && me.clusters.length > 0 && <Leave tenant={me.tenant_slug} />}
+      {!me.is_operator && !me.owner && me.tenant_slug && me.clusters.length > 0 && (
+        <Leave tenant={me.tenant_slug} clusters={me.clusters.map((c) => c.slug)} />
+      )}
     </Page>
   );
 }
 
-function Leave({ tenant }: { tenant: string }) {
+function Leave({ tenant, clusters }: { tenant: string; clusters: string[] }) {
   async function leave() {
     await api.post('/auth/leave', { confirm: tenant });
     navigate(href('', { cluster: undefined }));
-    return 'You have left';
   }
   return (
     <Card
       title="Organization"
       about="After leaving, you can join or create another with this address."
       actions={
-        <Opens label="Leave organization" kind="danger">
-          <ConfirmDialog title="Leave organization" name={tenant} onSubmit={leave}>
-            You lose your roles on all its clusters. API keys that you created keep working.
-          </ConfirmDialog>
-        </Opens>
+        <ConfirmButton
+          label="Leave organization"
+          scope="organization"
+          target={{ Clusters: clusters.join(', ') }}
+          count={plural(clusters.length, 'cluster')}
+          typed={tenant}
+          run={leave}
+          done="You have left"
+        >
+          You lose all your roles. API keys that you created keep working.
+        </ConfirmButton>
       }
     />
   );

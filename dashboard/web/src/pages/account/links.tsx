@@ -28,13 +28,13 @@ export function linkResult(email: string, link: Link) {
   );
 }
 
-export function ResetPassword({ url, email }: { url: string; email: string }) {
+export function ResetPassword({ url, email, cluster }: { url: string; email: string; cluster?: string }) {
   return (
     <Opens label="Reset password">
       <FormDialog
         title="Reset password"
         submit="Create link"
-        onSubmit={async () => linkResult(email, await api.post(`${url}/reset`))}
+        onSubmit={async () => linkResult(email, await api.post(`${url}/reset`, undefined, cluster))}
       >
         <p>
           Creates a link with which <strong>{email}</strong> can set a new password.

@@ -1,6 +1,9 @@
 import { api } from '../../api/client';
+import { session } from '../../api/session';
 import { plural } from '../../lib/format';
-import { closeDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { href } from '../../lib/router';
+import { useStore } from '../../lib/store';
+import { closeDialog, Confirm, Dialog, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
 import type { Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
@@ -30,6 +33,24 @@ export async function obtainRecoveryCodes(url: string, body: object) {
   );
 }
 
+export const ConfirmBothFactors = () => (
+  <>
+    <ConfirmIdentity />
+    {!useStore(session).me?.recovery_login && <CodeInput recovery />}
+  </>
+);
+
+export function RecoveryLoginNotice() {
+  const { me } = useStore(session);
+  if (!me?.recovery_login) return null;
+  return (
+    <Notice tone="warn">
+      You logged in with {me.recovery_codes_left ? 'a' : 'your last'} recovery code. If you have lost your device, turn
+      two-factor authentication off on <a href={href('account')}>your account page</a> now, and set it up again.
+    </Notice>
+  );
+}
+
 export function RecoveryCodes({ left }: { left: number }) {
   const replace = (values: Values) =>
     obtainRecoveryCodes('/auth/totp/recovery-codes', { password: values.text('password'), code: readCode(values) });
@@ -39,11 +60,18 @@ export function RecoveryCodes({ left }: { left: number }) {
       about={`${plural(left, 'unused code')}. Each replaces your authenticator app once.`}
       actions={
         <Opens label="New codes">
-          <FormDialog title="New recovery codes" submit="Create codes" onSubmit={replace}>
+          <Confirm
+            title="New recovery codes"
+            harmless
+            scope="account"
+            target={{}}
+            count={plural(left, 'unused code')}
+            submit="Create codes"
+            onSubmit={replace}
+          >
             <p>Your earlier recovery codes stop working.</p>
-            <ConfirmIdentity />
-            <CodeInput recovery />
-          </FormDialog>
+            <ConfirmBothFactors />
+          </Confirm>
         </Opens>
       }
     >

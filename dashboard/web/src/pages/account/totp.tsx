@@ -1,15 +1,15 @@
 import type { Me } from '../../api/accounts';
 import { api, logOut } from '../../api/client';
 import { toApiError } from '../../api/http';
-import { session } from '../../api/session';
-import { DialogHost, FormDialog, Opens } from '../../ui/dialog';
+import { plural } from '../../lib/format';
+import { Confirm, DialogHost, FormDialog, Opens } from '../../ui/dialog';
 import { Notice, toast } from '../../ui/feedback';
 import type { Values } from '../../ui/form';
 import { Card, Entrance } from '../../ui/layout';
 import { Code } from '../../ui/values';
 import { ConfirmIdentity } from '../organization/fresh';
 import { CodeInput, readCode } from './login';
-import { obtainRecoveryCodes, RecoveryCodes } from './recovery';
+import { ConfirmBothFactors, obtainRecoveryCodes, RecoveryCodes } from './recovery';
 
 export const TwoFactor = ({ me }: { me: Me }) => (
   <>
@@ -23,7 +23,7 @@ export const TwoFactor = ({ me }: { me: Me }) => (
       actions={
         me.totp_enabled ? (
           <Opens label="Turn off">
-            <DisableTOTP />
+            <DisableTOTP me={me} />
           </Opens>
         ) : (
           <Opens label="Turn on" kind="primary">
@@ -36,7 +36,7 @@ export const TwoFactor = ({ me }: { me: Me }) => (
   </>
 );
 
-/** Takes the place of every page while the organization requires a second factor that the user lacks. */
+/** Takes the place of every page while the organization or the service requires a second factor that the user lacks. */
 export function Enrolment({ me, onDone }: { me: Me; onDone: () => void }) {
   const leave = () => void logOut().catch((error: unknown) => toast(toApiError(error).message, 'bad'));
   return (
@@ -45,8 +45,8 @@ export function Enrolment({ me, onDone }: { me: Me; onDone: () => void }) {
         {me.totp_setup_required ? (
           <>
             <p>
-              Your organization requires a second factor. Add <strong>{me.email}</strong> to an authenticator app to
-              continue.
+              {me.is_operator ? 'This service' : 'Your organization'} requires a second factor. Add{' '}
+              <strong>{me.email}</strong> to an authenticator app to continue.
             </p>
             <Opens label="Turn on" kind="primary">
               <EnableTOTP />
@@ -89,20 +89,26 @@ function EnableTOTP() {
   );
 }
 
-function DisableTOTP() {
+function DisableTOTP({ me }: { me: Me }) {
   const disable = (values: Values) =>
     api
       .post('/auth/totp/disable', { password: values.text('password'), code: readCode(values) })
       .then(() => 'Two-factor authentication is off');
   return (
-    <FormDialog title="Turn off two-factor authentication" submit="Turn off" danger onSubmit={disable}>
-      {session.get().me?.tenant_requires_totp && (
+    <Confirm
+      title="Turn off two-factor authentication"
+      submit="Turn off"
+      scope="account"
+      target={{}}
+      count={`Your authenticator and ${plural(me.recovery_codes_left, 'recovery code')}`}
+      onSubmit={disable}
+    >
+      {(me.tenant_requires_totp ?? me.service_requires_totp) && (
         <Notice tone="warn">
-          Your organization requires it. You will be logged out, and must set it up again at your next login.
+          It is required for your account. You will be logged out, and must set it up again at your next login.
         </Notice>
       )}
-      <ConfirmIdentity />
-      <CodeInput recovery />
-    </FormDialog>
+      <ConfirmBothFactors />
+    </Confirm>
   );
 }

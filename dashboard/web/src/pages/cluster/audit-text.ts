@@ -80,7 +80,7 @@ function loginFacts({ count, method, second_factor, reason, client, clients = cl
 export function factsOf(entry: AuditEntry): string[] {
   if (ofLogin(entry)) return loginFacts(entry.meta);
   if (ofQueues(entry)) return queueFacts(entry.meta);
-  const { from, to, ...rest } = entry.meta;
+  const { from, to, client, ...rest } = entry.meta;
   if (entry.action === 'api_key_restricted') return [`${showRestriction(from)} → ${showRestriction(to)}`];
   const changes: string[] = [];
   if (isObject(from) && isObject(to)) {
@@ -98,5 +98,6 @@ export function factsOf(entry: AuditEntry): string[] {
       !isObject(value) &&
       (Array.isArray(value) ? value.length > 0 : value !== ''),
   );
-  return [...changes, ...others.map(([field, value]) => `${labelOf(field)}: ${show(field, value)}`)];
+  const facts = others.map(([field, value]) => `${labelOf(field)}: ${show(field, value)}`);
+  return [...changes, ...facts, ...loginFacts({ client })];
 }

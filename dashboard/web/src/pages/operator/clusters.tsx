@@ -14,7 +14,7 @@ import { SearchList } from '../../ui/list';
 import { actions, Changes } from '../../ui/table';
 import { Badge, Status } from '../../ui/values';
 import { Levels } from '../cluster/limits';
-import { InviteDialog } from '../cluster/members';
+import { InviteDialog } from '../organization/cluster-roles';
 import { Pauses } from '../cluster/paused';
 import { useRightsPreview } from '../organization/rights';
 import { confirmPlacement } from './capacity';
@@ -84,7 +84,7 @@ export function ClusterList({ filter }: { filter: Params }) {
         { title: 'Status', cell: statusOf },
         actions((c) => (
           <Opens label="Invite admin">
-            <InviteDialog cluster={admin`/clusters/${c.slug}`} role="admin" />
+            <InviteDialog cluster={admin`/clusters/${c.slug}`} slug={c.slug} role="admin" />
           </Opens>
         )),
       ]}

@@ -15,8 +15,8 @@ import { SearchList } from '../../ui/list';
 import { numeric } from '../../ui/table';
 import { Status, Time } from '../../ui/values';
 import { Issuers } from '../cluster/issuers';
-import { BillingRole } from '../organization/billing-role';
-import { Owners } from '../organization/owners';
+import { PeopleCard } from '../organization/people';
+import { tenantApi } from '../organization/tenant-api';
 import { confirmPlacement } from './capacity';
 import { ClusterList, NewClusterButton } from './clusters';
 import { PlanSelect } from './plans';
@@ -209,8 +209,7 @@ export function TenantDetail() {
             <Card title="Clusters" actions={<NewClusterButton tenant={id} />}>
               <ClusterList filter={{ tenant: id }} />
             </Card>
-            <Owners tenant={url} />
-            {session.get().me?.billing && <BillingRole tenant={url} />}
+            <PeopleCard tenant={tenantApi(t.slug, true)} />
             <Issuers url={`${url}/issuers`} tenant={id} />
           </>
         )}

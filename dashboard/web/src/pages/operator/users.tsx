@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import { admin } from '../../api/control';
 import { useQuery } from '../../api/query';
 import { href, useParams } from '../../lib/router';
-import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Checkbox, Input, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -13,6 +13,7 @@ import { Badge, Time } from '../../ui/values';
 import { sessionColumns } from '../account/account';
 import { EmailInput, readNewEmail } from '../account/email';
 import { linkResult, ResetPassword } from '../account/links';
+import { TwoFactorRule } from '../organization/two-factor';
 import { DeleteResource, ResourceLink } from './resource';
 
 export function UserList() {
@@ -47,6 +48,7 @@ export function UserList() {
           ]}
         />
       </Card>
+      <TwoFactorRule />
     </Page>
   );
 }
@@ -105,13 +107,16 @@ export function UserDetail() {
             </Opens>
             <ResetPassword url={url} email={user.email} />
             {user.totp_enabled && (
-              <Action
+              <ConfirmButton
+                scope="service"
+                target={{ User: user.email }}
+                count="1 user"
                 label="Reset two-factor"
                 run={() => api.post(`${url}/mfa-reset`)}
                 done="Two-factor authentication is off"
               >
-                {user.email} can then log in without a code.
-              </Action>
+                They are logged out, and can then log in without a code.
+              </ConfirmButton>
             )}
             <DeleteResource kind="user" id={id}>
               This permanently deletes the account and ends its sessions.
@@ -140,15 +145,13 @@ export function UserDetail() {
                 rows={u.roles}
                 empty={
                   <Empty title="No cluster roles">
-                    {u.is_operator
-                      ? 'Operators are admins of every cluster.'
-                      : "Grant one on a cluster's Members page."}
+                    {u.is_operator ? 'Operators are admins of every cluster.' : "Grant one on a cluster's People page."}
                   </Empty>
                 }
                 columns={[
                   {
                     title: 'Cluster',
-                    cell: (r) => <a href={href('members', { cluster: r.cluster_slug })}>{r.cluster_slug}</a>,
+                    cell: (r) => <a href={href('people', { cluster: r.cluster_slug })}>{r.cluster_slug}</a>,
                   },
                   { title: 'Role', cell: (r) => <Badge>{r.role}</Badge> },
                 ]}
@@ -157,9 +160,16 @@ export function UserDetail() {
             <Card
               title="Sessions"
               actions={
-                <Action label="End all sessions" run={() => api.post(`${url}/sessions/revoke`)} done="Sessions ended">
-                  {u.email} is logged out everywhere.
-                </Action>
+                <ConfirmButton
+                  scope="service"
+                  target={{ User: u.email }}
+                  count="All sessions of 1 user"
+                  label="End all sessions"
+                  run={() => api.post(`${url}/sessions/revoke`)}
+                  done="Sessions ended"
+                >
+                  They are logged out everywhere.
+                </ConfirmButton>
               }
             >
               <ListTable label="Sessions" rowId={(s) => s.id} url={`${url}/sessions`} columns={sessionColumns} />

@@ -1,11 +1,9 @@
-import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { useQuery } from '../../api/query';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { plural } from '../../lib/format';
+import { ConfirmButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
-import { Checkbox, TextArea, type Values } from '../../ui/form';
-import { Card, Facts } from '../../ui/layout';
-import { FreshLoginDialog } from './fresh';
+import { aboutPerson, type PersonProps, type TenantApi } from './tenant-api';
 
 interface Role {
   enabled: boolean;
@@ -13,60 +11,55 @@ interface Role {
   admins: string[];
 }
 
-const ownersAnd = (emails: string[]) => (emails.length ? `The owners and ${emails.join(', ')}` : 'Only the owners');
-
-/** `tenant` is the console API, or a tenant in the admin API. */
-export function BillingRole({ tenant }: { tenant: string }) {
-  const url = `${tenant}/billing-role`;
-  const query = useQuery<Role>(url);
+export function BillingButton(props: PersonProps) {
+  const { email, billing } = props.person;
+  const url = `${props.tenant.url}/billing-role`;
+  async function toggle() {
+    const role = await api.get<Role>(url);
+    const others = role.members.filter((member) => member !== email);
+    await api.put(url, { enabled: true, members: billing ? others : [...others, email] }, role);
+  }
   return (
-    <Card
-      title="Billing access"
-      about="Who sees costs and statements, chooses plans and changes the payment details."
-      actions={
-        query.data && (
-          <Opens label="Change access">
-            <ChangeAccess url={url} own={tenant === '/api/console'} role={query.data} />
-          </Opens>
-        )
-      }
+    <ConfirmButton
+      label={billing ? 'End billing access' : 'Give billing access'}
+      harmless={!billing}
+      {...aboutPerson(props)}
+      frame={props.tenant.frame}
+      run={toggle}
+      done="Billing access changed"
     >
-      <Loaded query={query}>
-        {({ enabled, members }) => (
-          <Facts of={{ Rule: enabled ? 'Billing role' : 'Admins of every cluster', People: ownersAnd(members) }} />
-        )}
-      </Loaded>
-    </Card>
+      Billing access covers costs, statements, plans and payment details. Everyone else keeps what they have, and from
+      now on only the billing role decides who has it besides the owners.
+    </ConfirmButton>
   );
 }
 
-function ChangeAccess({ url, own, role }: { url: string; own: boolean; role: Role }) {
-  const [enabled, setEnabled] = useState(role.enabled);
-  const Dialog = own ? FreshLoginDialog : FormDialog;
-  async function save(values: Values) {
-    await api.put(url, { enabled, members: values.text('members').match(/[^\s,;]+/g) ?? [] }, role);
-    return 'Billing access changed';
+/** Says how the list's people get billing access, and switches between the two rules. */
+export function BillingRule({ tenant }: { tenant: TenantApi }) {
+  const url = `${tenant.url}/billing-role`;
+  function show(role: Role) {
+    const next = role.enabled ? role.admins : role.members;
+    return (
+      <div class="pager row">
+        <small>
+          Billing is open to the owners and to{' '}
+          {role.enabled ? 'those with the billing role' : 'the admins of every cluster'}.
+        </small>
+        <ConfirmButton
+          label={role.enabled ? 'Stop using the billing role' : 'Use a billing role'}
+          harmless={!role.enabled}
+          scope="organization"
+          target={{ Organization: tenant.slug }}
+          count={plural(new Set([...role.members, ...next]).size, 'member')}
+          frame={tenant.frame}
+          run={() => api.put(url, { enabled: !role.enabled }, role)}
+          done="Billing access changed"
+        >
+          {next.length ? `The owners and ${next.join(', ')}` : 'Only the owners'} will have access,{' '}
+          {role.enabled ? 'as admins of every cluster' : 'whichever clusters you add or delete'}.
+        </ConfirmButton>
+      </div>
+    );
   }
-  return (
-    <Dialog title="Billing access" submit="Save" onSubmit={save}>
-      <Checkbox
-        name="enabled"
-        label="Use a billing role"
-        hint="You choose the people, and adding or deleting a cluster does not change them."
-        initial={role.enabled}
-        onChange={setEnabled}
-      />
-      {enabled ? (
-        <TextArea
-          name="members"
-          label="Members with the role"
-          hint="One email address per line. Owners always have access."
-          rows={4}
-          initial={role.members.join('\n')}
-        />
-      ) : (
-        <p>{ownersAnd(role.admins)} will have access, as admins of every cluster.</p>
-      )}
-    </Dialog>
-  );
+  return <Loaded query={useQuery<Role>(url)}>{show}</Loaded>;
 }

@@ -1,11 +1,10 @@
 // Deleting a cluster, closing the account, and undoing both.
 import type { RenderableProps } from 'preact';
-import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
+import { plural } from '../../lib/format';
 import { powerShellUtf8, visitorSystem } from '../../lib/platform';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, FormDialog, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
-import { Input } from '../../ui/form';
 import { SupportLink } from '../../ui/support';
 import { Code } from '../../ui/values';
 import { FreshLoginDialog } from './fresh';
@@ -33,8 +32,7 @@ interface DeleteProps {
   /** The cluster's or the tenant's route. */
   url: string;
   slug: string;
-  /** The cluster that the export commands name. */
-  cluster: string;
+  clusters: string[];
   days: number;
   /** Whether the operator has closed the data to requests. */
   unreadable: boolean;
@@ -46,20 +44,23 @@ export function DeleteDialog({
   title,
   url,
   slug,
-  cluster,
+  clusters,
   days,
   unreadable,
   priced,
   children,
 }: RenderableProps<DeleteProps>) {
-  const [typed, setTyped] = useState('');
+  const only = clusters.length === 1 ? clusters[0] : undefined;
   const preview = useRightsPreview(deletionPreview(url));
   return (
-    <FreshLoginDialog
+    <Confirm
       title={title}
-      submit={title}
-      danger
-      disabled={typed.trim() !== slug || preview.pending}
+      scope="organization"
+      target={{ [only ? 'Cluster' : 'Clusters']: clusters.join(', ') }}
+      count={plural(clusters.length, 'cluster')}
+      typed={slug}
+      frame={FreshLoginDialog}
+      disabled={preview.pending}
       onSubmit={() => api.post(`${url}/deletion`, { confirm: slug }).then(() => 'Deletion scheduled')}
     >
       <p>
@@ -90,11 +91,10 @@ export function DeleteDialog({
             . These commands save a cluster's configuration and one queue's messages. They need an API key with the
             scopes admin, consume and keys, and work until the data is deleted.
           </p>
-          <Code label="Export commands" text={exportCommands(cluster)} />
+          <Code label="Export commands" text={exportCommands(only ?? 'CLUSTER')} />
         </>
       )}
-      <Input name="confirm" label={`Type “${slug}” to confirm`} onInput={(e) => setTyped(e.currentTarget.value)} />
-    </FreshLoginDialog>
+    </Confirm>
   );
 }
 

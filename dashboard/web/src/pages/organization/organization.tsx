@@ -16,11 +16,8 @@ import { ListTable } from '../../ui/list';
 import { SupportLink } from '../../ui/support';
 import { actions } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
-import { BillingRole } from './billing-role';
 import { DeleteDialog, UndoDeletion } from './deletion';
-import { Owners } from './owners';
 import { useRightsPreview } from './rights';
-import { TwoFactorRule } from './two-factor';
 
 interface State {
   slug: string;
@@ -56,7 +53,11 @@ export function Organization() {
   }, [stale]);
   const query = useQuery<Tenant>(stale ? null : `${base}/tenant`);
   return (
-    <Page title="Organization" about={query.data?.name}>
+    <Page
+      title="Organization"
+      about={query.data?.name}
+      actions={<a href={href('people')}>People, owners and billing access</a>}
+    >
       <Loaded query={query}>
         {(tenant) => (
           <>
@@ -66,9 +67,6 @@ export function Organization() {
               </Notice>
             )}
             <Clusters tenant={tenant} />
-            <Owners tenant={base} />
-            {session.get().me?.billing && <BillingRole tenant={base} />}
-            <TwoFactorRule />
             <Closing tenant={tenant} />
           </>
         )}
@@ -129,7 +127,7 @@ function ClusterAction({ cluster, tenant }: { cluster: Cluster; tenant: Tenant }
         title="Delete cluster"
         url={url}
         slug={slug}
-        cluster={slug}
+        clusters={[slug]}
         days={tenant.undo_days}
         unreadable={unreadable(cluster)}
         priced={tenant.priced_clusters.includes(slug)}
@@ -214,7 +212,7 @@ function Closing({ tenant }: { tenant: Tenant }) {
             title="Close account"
             url={url}
             slug={tenant.slug}
-            cluster={clusters.length === 1 && clusters[0] ? clusters[0].slug : 'CLUSTER'}
+            clusters={clusters.map((c) => c.slug)}
             days={tenant.undo_days}
             unreadable={[tenant, ...clusters].some(unreadable)}
             priced={tenant.priced_clusters.length > 0}

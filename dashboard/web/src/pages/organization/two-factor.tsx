@@ -1,70 +1,56 @@
 import { api } from '../../api/client';
+import { admin, type List } from '../../api/control';
 import { useQuery } from '../../api/query';
 import { session } from '../../api/session';
+import { plural } from '../../lib/format';
 import { href } from '../../lib/router';
-import { Dialog, Opens } from '../../ui/dialog';
-import { Empty, Loaded } from '../../ui/feedback';
+import { Confirm, Dialog, Opens } from '../../ui/dialog';
+import { Loaded } from '../../ui/feedback';
 import { Card } from '../../ui/layout';
-import { ListTable } from '../../ui/list';
+import { Table } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { FreshLoginDialog } from './fresh';
 
-const url = '/api/console/two-factor';
-
-interface UnenrolledMember {
+interface Unenrolled {
   email: string;
   last_login_at: string | null;
   user_agent?: string;
 }
 
-export function TwoFactorRule() {
+const ruleOf = (tenant?: string) =>
+  tenant ? { url: '/api/console/two-factor', who: 'member' } : { url: admin`/two-factor`, who: 'operator' };
+
+/** The rule for the members of the selected organization or, without `tenant`, for operators. */
+export function TwoFactorRule({ tenant }: { tenant?: string }) {
+  const { url, who } = ruleOf(tenant);
   return (
     <Loaded query={useQuery<{ required: boolean }>(url)}>
       {({ required }) => (
         <Card
           title="Two-factor authentication"
           about={
-            required ? 'Required. Members without it have no access until they set it up.' : 'Optional for each member.'
+            required
+              ? `Required of every ${who}. Those without it have no access until they set it up.`
+              : `Optional for each ${who}.`
           }
           actions={
-            <Opens label={required ? 'Make optional' : 'Require'}>{required ? <MakeOptional /> : <Require />}</Opens>
+            <Opens label={required ? 'Make optional' : 'Require'}>
+              <ChangeRule tenant={tenant} required={!required} />
+            </Opens>
           }
-        >
-          {required && <UnenrolledMembers />}
-        </Card>
+        />
       )}
     </Loaded>
   );
 }
 
-const UnenrolledMembers = () => (
-  <ListTable<UnenrolledMember>
-    label="Members without a second factor"
-    rowId={(m) => m.email}
-    url={`${url}/missing`}
-    empty={<Empty title="Every member has a second factor" />}
-    columns={[
-      { title: 'Not set up', cell: (m) => <strong>{m.email}</strong> },
-      {
-        title: 'Last login',
-        cell: (m) => (
-          <>
-            <Time at={m.last_login_at} absent="Never" />
-            <small title={m.user_agent}>{m.user_agent}</small>
-          </>
-        ),
-      },
-    ]}
-  />
-);
-
-const setRule = (required: boolean) =>
-  api.put(url, { required }).then(() => `Two-factor authentication is ${required ? 'required' : 'optional'}`);
-
-function Require() {
+function ChangeRule({ tenant, required }: { tenant?: string; required: boolean }) {
   const { me } = session.get();
-  const title = 'Require two-factor authentication';
-  if (!me?.totp_enabled && !me?.is_operator)
+  const { url, who } = ruleOf(tenant);
+  const { data, error } = useQuery<List<Unenrolled>>(`${url}/missing?limit=1000`);
+  const state = required ? 'required' : 'optional';
+  const title = `Make two-factor authentication ${state}`;
+  if (required && !me?.totp_enabled && !(tenant && me?.is_operator))
     return (
       <Dialog title={title}>
         <p>
@@ -73,23 +59,35 @@ function Require() {
       </Dialog>
     );
   return (
-    <FreshLoginDialog title={title} submit="Require" wide onSubmit={() => setRule(true)}>
+    <Confirm
+      title={title}
+      submit={required ? 'Require' : 'Make optional'}
+      wide
+      scope={tenant ? 'organization' : 'service'}
+      target={{ Organization: tenant }}
+      count={{
+        data: data && `${data.next ? 'Over ' : ''}${plural(data.items.length, who)} without a second factor`,
+        error,
+      }}
+      frame={tenant ? FreshLoginDialog : undefined}
+      onSubmit={() => api.put(url, { required }).then(() => `Two-factor authentication is ${state}`)}
+    >
       <p>
-        Members without it are logged out now, and must set it up at their next login. Scripts that log in with their
-        passwords stop working. API keys keep working.
+        {required
+          ? 'Those without it are logged out now, and must set it up at their next login. Scripts that log in with their passwords stop working. Keys keep working.'
+          : 'Those without it regain their access. The others keep their second factor.'}
       </p>
-      <UnenrolledMembers />
-    </FreshLoginDialog>
+      <Table<Unenrolled>
+        label="People without a second factor"
+        rows={data?.items ?? []}
+        rowId={(m) => m.email}
+        empty=""
+        columns={[
+          { title: 'Not set up', cell: (m) => <strong>{m.email}</strong> },
+          { title: 'Last login', cell: (m) => <Time at={m.last_login_at} absent="Never" /> },
+          { title: 'Browser or program', kind: 'wrap', cell: (m) => m.user_agent ?? '–' },
+        ]}
+      />
+    </Confirm>
   );
 }
-
-const MakeOptional = () => (
-  <FreshLoginDialog
-    title="Make two-factor authentication optional"
-    submit="Make optional"
-    danger
-    onSubmit={() => setRule(false)}
-  >
-    <p>Members who have not set it up regain their access. The others keep their second factor.</p>
-  </FreshLoginDialog>
-);
