@@ -35,7 +35,7 @@ test('create, limit, rotate and revoke a key, and find it in the audit log', asy
   await expect.poll(() => read(second)).toContain('status 401');
 
   await ui.go('Access', 'Audit log');
-  await ui.submit('Apply', { Search: 'revoke', Actor: tenant.email });
+  await ui.fill({ Search: 'revoke', Actor: tenant.email });
   await expect(ui.row('issued')).toHaveCount(0);
   await expect(ui.row('').first()).toContainText('API key revoked reports');
   await ui.click('Details');
@@ -88,7 +88,7 @@ test('the audit log says who deleted a queue', async ({ ui, tenant }) => {
   await tenant.api('DELETE', '/resources/queues/orders');
   await ui.open('');
   await ui.go('Access', 'Audit log');
-  await ui.submit('Apply', { Search: 'ORDERS', Actor: 'default' });
+  await ui.fill({ Search: 'ORDERS', Actor: 'default' });
   await expect(ui.row('orders')).toHaveText([/orders.*default.*API key/]);
 });
 

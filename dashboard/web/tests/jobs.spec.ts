@@ -47,9 +47,9 @@ test('the message filter selects the state that the list shows', async ({ ui, te
   await runJobs(tenant, 3, 'completed', 'completed', 'completed');
   await tenant.api('GET', '/pop/queue/mail?wait=true&batch=1&autoAck=true');
   await ui.open('messages');
-  await ui.submit('Apply', { Status: ['waiting'] });
+  await ui.fill({ Status: ['waiting'] });
   await expect(ui.row('mail/')).toHaveText([/^mail\/2.*Waiting/, /^mail\/1.*Waiting/]);
-  await ui.submit('Apply', { Status: ['completed'] });
+  await ui.fill({ Status: ['completed'] });
   await expect(ui.row('mail/')).toHaveText([/^mail\/0.*Completed/]);
   await expect(ui.row('mail/0')).toContainText(shownTask(0));
 });

@@ -188,9 +188,9 @@ test('select dead letters, and filter them by a part of a name @long', async ({ 
   await tenant.push('repairs');
   await tenant.consume('payments', 'billing', 5, 'declined');
   await ui.open('dead-letters');
-  await ui.submit('Apply', { Queue: 'pa' });
+  await ui.fill({ Queue: 'pa' });
   await expect(ui.main).toContainText('No queue is named paChoose one: payments, repairs');
-  await ui.submit('Apply', { Queue: 'pay', 'Consumer group': 'bill' });
+  await ui.fill({ Queue: 'pay', 'Consumer group': 'bill' });
   await expect(ui.field('Queue')).toHaveValue('payments');
   await expect(ui.row('billing')).toHaveCount(5);
 

@@ -73,7 +73,7 @@ test('a payload is pushed, shown and copied without rounding', async ({ ui }) =>
   await ui.save('Move message', { Reason: 'blocks the partition' });
   await ui.go('Messages');
   await expect(ui.row(payload)).toHaveCount(2);
-  await ui.submit('Apply', { Status: ['dead'] });
+  await ui.fill({ Status: ['dead'] });
   await expect(ui.row(payload)).toHaveText([/^big/]);
 });
 

@@ -68,13 +68,13 @@ test('a link holds the same instants in every time zone', async ({ browser, serv
     return ui;
   }
   const tokyo = await visit('Asia/Tokyo', '/dashboard/messages');
-  await tokyo.submit('Apply', { From: '2025-11-02T15:30' });
+  await tokyo.fill({ From: '2025-11-02T15:30' });
   await expect(tokyo.page).toHaveURL(/from=2025-11-02T06%3A30%3A00.000Z/);
 
   // 01:30 occurs twice in New York on that day, and the link means the second.
   const newYork = await visit('America/New_York', tokyo.page.url());
   await expect(newYork.field('From')).toHaveValue('2025-11-02T01:30');
-  await newYork.submit('Apply', { Queue: 'orders' });
+  await newYork.fill({ Queue: 'orders' });
   await expect(newYork.page).toHaveURL(/from=2025-11-02T06%3A30%3A00.000Z.*queue=orders/);
   await Promise.all([tokyo, newYork].map((ui) => ui.page.context().close()));
 });

@@ -1,4 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { typingDelay } from '../lib/settled';
 import { Store } from '../lib/store';
 import { api } from './client';
 import { toApiError, type ApiError } from './http';
@@ -63,7 +64,8 @@ export function useQuery<T>(
       const wait = Math.max(pause ?? 0, result.error?.retryAfterMs ?? 0);
       if (wait) timer = window.setTimeout(tick, Math.max(wait, 2 * (performance.now() - started)));
     };
-    void load();
+    if (typingDelay()) timer = window.setTimeout(() => void load(), typingDelay());
+    else void load();
     const unsubscribe = refreshes.subscribe(() => void load());
     return () => {
       stop();

@@ -6,7 +6,8 @@ import { refresh } from '../api/query';
 import { amounts, type AmountKind } from '../lib/amounts';
 import { localTime, sentence, utc } from '../lib/format';
 import { readName, showName } from '../lib/names';
-import { setParams, useParams } from '../lib/router';
+import { route, setParams, useParams } from '../lib/router';
+import { noteTyping } from '../lib/settled';
 import { explainInvalid } from '../lib/validation';
 import { Failure } from './feedback';
 
@@ -345,23 +346,35 @@ export function Choices({
   );
 }
 
-/** A row of fields whose values become query parameters of the same names. */
-export function Filters({ submit = 'Apply', children }: RenderableProps<{ submit?: string }>) {
+/**
+ * A row of fields whose values become query parameters of the same names, while the user types. With `submit`, they
+ * wait for a button with that label instead.
+ */
+export function Filters({ submit, children }: RenderableProps<{ submit?: string }>) {
   const params = useParams();
+  // A link or Back resets the fields. Their own changes must not, or they would lose the focus.
+  const shown = useRef({ params, resets: 0 });
+  if (shown.current.params !== params) shown.current = { params, resets: shown.current.resets + 1 };
+  function apply(form: HTMLFormElement) {
+    const values = new Values(form);
+    const changed = [...values.keys()].filter((name) => values.text(name) !== (params[name] ?? ''));
+    noteTyping();
+    setParams(Object.fromEntries(changed.map((name) => [name, values.text(name)])));
+    shown.current.params = route.get().params;
+  }
   return (
     <form
-      key={JSON.stringify(params)}
+      key={shown.current.resets}
       class="toolbar"
+      onInput={(event) => !submit && apply(event.currentTarget)}
       onSubmit={(event) => {
         event.preventDefault();
-        const values = new Values(event.currentTarget);
-        const changed = [...values.keys()].filter((name) => values.text(name) !== (params[name] ?? ''));
-        if (changed.length) setParams(Object.fromEntries(changed.map((name) => [name, values.text(name)])));
-        else refresh();
+        apply(event.currentTarget);
+        refresh();
       }}
     >
       {children}
-      <button>{submit}</button>
+      {submit ? <button>{submit}</button> : <input type="submit" hidden />}
     </form>
   );
 }

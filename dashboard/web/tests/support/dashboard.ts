@@ -64,12 +64,16 @@ export class Dashboard {
     return this.front.getByLabel(label, { exact: true });
   }
 
-  async submit(button: string, fields: Fields = {}) {
+  async fill(fields: Fields) {
     for (const [label, value] of Object.entries(fields)) {
       if (typeof value === 'string') await this.field(label).fill(value);
       else if (typeof value === 'boolean') await this.field(label).setChecked(value);
       else await this.field(label).selectOption(value);
     }
+  }
+
+  async submit(button: string, fields: Fields = {}) {
+    await this.fill(fields);
     await this.click(button);
   }
 

@@ -27,7 +27,12 @@ export function KeyValue() {
         )
       }
     >
-      <Card>{namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}</Card>
+      <Card>
+    <Filters>
+      <Input name="namespace" label="Namespace" placeholder="All" initial={namespace} />
+      {namespace && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
+    </Filters>
+{namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}</Card>
     </Page>
   );
 }
@@ -60,11 +65,6 @@ const Namespaces = () => (
 );
 
 const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
-  <>
-    <Filters>
-      <Input name="namespace" label="Namespace" placeholder="All" initial={ns} />
-      <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />
-    </Filters>
     <CursorPages<KeyPage>
       url={withQuery('keys', { namespace: ns, prefix })}
       fetcher={fetchKeys}
@@ -94,7 +94,6 @@ const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
         />
       )}
     </CursorPages>
-  </>
 );
 
 function Inspect({ ns, name }: { ns: string; name: string }) {

@@ -39,13 +39,13 @@ interface TimerQueue {
   more: boolean;
 }
 
-/** The queues that have timers. If there is only one, it is opened. */
+/** The queues that have timers. If there is only one, it is opened, unless the user is typing. */
 function TimerQueues() {
   const query = useQuery<{ queues: TimerQueue[] }>('/api/v1/resources/timers', slow);
   const only = query.data?.queues.length === 1 ? query.data.queues[0]?.queue : undefined;
   useEffect(() => {
     // A new address would close the dialog in which someone is writing a schedule.
-    if (only && !document.querySelector('dialog')) setParams({ queue: only });
+    if (only && !document.querySelector('dialog, main input:focus')) setParams({ queue: only });
   }, [only]);
   return (
     <Loaded query={query}>
@@ -89,8 +89,11 @@ export function Timers() {
         )
       }
     >
-      {queue ? <Pending key={queue} queue={queue} prefix={prefix} /> : <TimerQueues />}
-    </Card>
+      <Filters>
+        <Input name="queue" label="Queue" placeholder="All" initial={queue} />
+        {queue && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
+      </Filters>
+{queue ? <Pending key={queue} queue={queue} prefix={prefix} /> : <TimerQueues />}</Card>
   );
 }
 
@@ -104,10 +107,6 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
   const matching = useQuery<{ count: number }>(prefix ? withQuery(url, { mode: 'count', prefix }) : null, live);
   return (
     <>
-      <Filters>
-        <Input name="queue" label="Queue" placeholder="All" initial={queue} />
-        <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />
-      </Filters>
       {matching.data && <Notice>{plural(matching.data.count, 'timer')} with this prefix</Notice>}
       <CursorPages<{ rows: Timer[]; nextAfter: string | null }>
         url={withQuery(url, { prefix })}

@@ -1,17 +1,16 @@
 import { SearchX } from 'lucide-preact';
 import type { RenderableProps } from 'preact';
-import { useEffect } from 'preact/hooks';
 import { useQuery } from '../../api/query';
 import { groupLabel, type Group, type QueueSummary } from '../../api/queues';
 import { showName } from '../../lib/names';
-import { here, setParams, useParams } from '../../lib/router';
+import { here, useParams } from '../../lib/router';
 import { Empty, Loaded } from '../../ui/feedback';
 
 const suggestionsShown = 20;
 
 /**
  * Wraps the empty state of a list that is filtered by exact names. If the filter `queue` or `consumerGroup` names nothing, "no
- * rows" would be a false all-clear: a part of one name is completed, and otherwise the user is told.
+ * rows" would be a false all-clear: the user is told, and offered the names that contain the text.
  */
 export function Unmatched({ children }: RenderableProps<object>) {
   const { queue, consumerGroup, partition } = useParams();
@@ -57,10 +56,6 @@ interface NamedProps {
 function Named({ param, noun, typed, names, children }: RenderableProps<NamedProps>) {
   const exists = names.includes(typed);
   const similar = [...new Set(names)].filter((name) => groupLabel(name).toLowerCase().includes(typed.toLowerCase()));
-  const only = !exists && similar.length === 1 ? similar[0] : undefined;
-  useEffect(() => {
-    if (only) setParams({ [param]: only });
-  }, [param, only]);
   if (exists) return <>{children}</>;
   return (
     <Empty icon={SearchX} title={`No ${noun} is named ${showName(typed)}`}>
