@@ -111,7 +111,7 @@ test('invite, promote, reset and remove a member', async ({ operator, visitor: m
   await member.expectAccessible();
   await member.submit('Accept invitation', { 'New password': password });
 
-  await member.go('Messages');
+  await member.searchJobs();
   await expect(member.row('orders')).toContainText('Your role cannot read payloads');
   await expect(member.page.locator('body')).not.toContainText(/Push message|Access|Operator/);
   await member.open('admin/plans');
@@ -125,7 +125,7 @@ test('invite, promote, reset and remove a member', async ({ operator, visitor: m
   await member.page.goto(await operator.take('Link'));
   await member.submit('Set password', { 'New password': `new ${password}` });
   await member.logIn(Email, `new ${password}`);
-  await member.go('Messages');
+  await member.searchJobs();
   await expect(member.row('orders')).toContainText('{"order":0}');
 
   await operator.manage(Email, 'Remove from cluster');

@@ -1,6 +1,6 @@
 import { expect, test } from './support/fixtures';
 
-test('declare, configure, inspect, reset and delete an ephemeral queue', async ({ ui, tenant }) => {
+test('declare, configure, inspect, clear and delete an ephemeral queue', async ({ ui, tenant }) => {
   const queue = '<b>presence</b>';
   await ui.open('ephemeral');
   await ui.click('Declare queue');
@@ -15,9 +15,9 @@ test('declare, configure, inspect, reset and delete an ephemeral queue', async (
 
   await ui.follow(queue);
   await expect(ui.row('screens').getByRole('cell')).toHaveText(['screens', '2', '0']);
-  await ui.click('Reset');
-  await ui.confirm('Reset queue', queue);
-  await expect(ui.stat('Pending')).toHaveText('0');
+  await ui.click('Clear');
+  await ui.confirm('Clear queue', queue);
+  await expect(ui.stat('Backlog')).toHaveText('0');
   await ui.click('Delete');
   await ui.confirm('Delete queue', queue);
   await expect(ui.main).toContainText('No ephemeral queues yet');

@@ -27,11 +27,11 @@ async function runJobs(tenant: Tenant, length: number, ...statuses: string[]) {
   for (const status of statuses) await tenant.api('POST', '/ack', { ...(await pop(tenant)), status, error });
 }
 
-test("from the overview, two clicks reach a failing job's error and the third retries it", async ({ ui, tenant }) => {
+test('a failing Celery task is shown as a call, and can be retried from its page', async ({ ui, tenant }) => {
   await runJobs(tenant, 3, 'failed', 'failed', 'dlq');
   await ui.open('');
   await ui.follow(`Jobs in mail are failing for mailers, with 2 retrying: ${error}`);
-  await expect(ui.row('mail/1').getByRole('cell')).toContainText(['mail/1', '1', error, /\d\d:\d\d/]);
+  await expect(ui.row('mail/1').getByRole('cell')).toContainText(['mail/1', /1 attemptDue .*\d\d:\d\d/, error]);
   await expect(ui.row('mail/1')).toContainText(shownTask(1));
   await ui.follow('mail/1');
   await expect(ui.main.getByRole('group', { name: 'Task' })).toContainText(shownTask(1));
@@ -47,9 +47,9 @@ test('the message filter selects the state that the list shows', async ({ ui, te
   await runJobs(tenant, 3, 'completed', 'completed', 'completed');
   await tenant.api('GET', '/pop/queue/mail?wait=true&batch=1&autoAck=true');
   await ui.open('messages');
-  await ui.fill({ Status: ['waiting'] });
+  await ui.fill({ State: ['waiting'] });
   await expect(ui.row('mail/')).toHaveText([/^mail\/2.*Waiting/, /^mail\/1.*Waiting/]);
-  await ui.fill({ Status: ['completed'] });
+  await ui.fill({ State: ['completed'] });
   await expect(ui.row('mail/')).toHaveText([/^mail\/0.*Completed/]);
   await expect(ui.row('mail/0')).toContainText(shownTask(0));
 });
@@ -57,6 +57,7 @@ test('the message filter selects the state that the list shows', async ({ ui, te
 test('delayed jobs can be found, run and cancelled, and a rate limit says why jobs wait', async ({ ui, tenant }) => {
   await runJobs(tenant, 1);
   await ui.open('queues/detail', { queue: 'mail', tab: 'options' });
+  await ui.main.getByText('More options').click();
   await ui.submit('Review changes', { 'Rate limit': '1 / hour' });
   await ui.save('Save options');
   await pop(tenant);
@@ -114,7 +115,7 @@ test("count, retry and cancel a group's jobs, as far as the role allows @long", 
   await runJobs(tenant, 60, 'dlq', 'failed', 'failed', 'failed');
   await pop(tenant);
   await pop(tenant, 'archive');
-  await ui.open('queues/detail', { queue: 'mail', tab: 'jobs' });
+  await ui.open('queues/detail', { queue: 'mail', tab: 'jobs', group: 'archive', state: 'waiting' });
   await expect(counts).toHaveText(['0', '59', '1', '0', '0']);
   await ui.field('Consumer group').selectOption('mailers');
   await expect(counts).toHaveText(['0', '55', '1', '3', '1']);
@@ -157,19 +158,146 @@ test('search finds a dead job, replays it and leads to its copy @long', async ({
   await runJobs(tenant, 1, 'dlq');
   await ui.open('messages', { q: 'mail/0' });
   await ui.follow('mail/0', ui.row('Dead'));
-  await ui.expectTitle('Message');
+  await ui.expectTitle('Job');
   await ui.act('Replay');
   await expect(ui.main).toContainText(`It had failed with: ${error}`);
-  await ui.follow('Messages');
+  await ui.follow('Jobs');
   await expect(ui.row('Replayed')).toContainText(error);
   await ui.follow('Its copy is waiting');
   await expect(ui.main).toContainText('dlq:');
   await ui.click('Cancel');
   await ui.save('Cancel job');
-  await expect(ui.main).toContainText('StatusCancelled');
+  await expect(ui.main).toContainText('StateCancelled');
   await expect(ui.row('mailers').getByRole('button')).toHaveCount(0);
 
   await tenant.api('DELETE', '/queues/mail/clear');
   await ui.follow('search for its ID');
   await expect(ui.field('Search')).toHaveValue(/^dlq:/);
+});
+
+test('a queue opens on the group that is behind, with failures first, and can be searched', async ({ ui, tenant }) => {
+  await runJobs(tenant, 53, 'completed', 'dlq', 'failed');
+  await pop(tenant);
+  await tenant.api('GET', '/pop/queue/mail?consumerGroup=archive&subscriptionMode=new');
+  await ui.open('queues/detail', { queue: 'mail' });
+  await expect(ui.field('Consumer group')).toHaveValue('mailers');
+  await expect(ui.row(/^mail\/[0-4]Default/)).toHaveText([
+    /2DefaultRetrying.*Ann.*SMTP/,
+    /1DefaultDead.*Ann.*SMTP/,
+    /Running/,
+    /Waiting/,
+  ]);
+  await ui.expectUsableEverywhere();
+  await ui.click('Next');
+  await ui.follow('mail/52');
+  await expect(ui.field('Payload')).toBeVisible();
+  await ui.follow('Jobs');
+  await expect(ui.row('mail/')).toHaveText([/^mail\/51/, /^mail\/52/]);
+
+  await ui.field('Search').pressSequentially('smtp');
+  await expect(ui.row('mail/')).toHaveText([/^mail\/2/, /^mail\/1/]);
+  await ui.fill({ Search: '[17,' });
+  await expect(ui.row('mail/')).toHaveText([/^mail\/17/]);
+  await ui.fill({ Search: 'mail/1' });
+  await ui.act('Replay');
+  await expect(ui.row('mail/')).toHaveText([/Replayed/]);
+});
+
+test('without failures, a queue opens on the largest backlog, and then on a group with dead letters', async ({
+  ui,
+  tenant,
+}) => {
+  await tenant.push('orders', 3);
+  await tenant.consume('orders', 'archive', 3);
+  await tenant.consume('orders', 'billing', 3, 'declined');
+  await tenant.consume('orders', 'shipping', 1);
+  await ui.open('queues/detail', { queue: 'orders' });
+  await expect(ui.main).toContainText('Jobs of shipping. Other groups have dead letters.');
+  await tenant.consume('orders', 'shipping', 2);
+  await expect(ui.stat('Waiting')).toHaveText('0');
+  await expect(ui.field('Consumer group')).toHaveValue('shipping');
+  await ui.page.reload();
+  await expect(ui.row('declined')).toHaveCount(3);
+});
+
+for (const use of ['hover', 'focus'] as const)
+  test(`rows keep their place during ${use}, while other jobs die and leave`, async ({ ui, tenant }) => {
+    await runJobs(tenant, 3, 'dlq', 'dlq');
+    await ui.open('queues/detail', { queue: 'mail', state: 'dead' });
+    const button = ui.row('mail/0').getByRole('button', { name: 'Replay' });
+    await button[use]();
+    const place = await button.boundingBox();
+    await tenant.api('DELETE', '/dlq?queue=mail&limit=1');
+    await tenant.api('POST', '/ack', { ...(await pop(tenant)), status: 'dlq', error: 'another error' });
+    await expect(ui.row('mail/')).toHaveText([/^mail\/1/, /^mail\/0/, /^mail\/2/]);
+    expect(await button.boundingBox()).toEqual(place);
+    await ui.row('mail/1').getByRole('button', { name: 'Replay' }).dispatchEvent('click');
+    await expect(ui.dialog).toBeHidden();
+
+    await (use === 'hover' ? button.click() : ui.page.keyboard.press('Enter'));
+    await ui.expectSummary({
+      Cluster: tenant.slug,
+      Queue: 'mail',
+      'Consumer group': 'mailers',
+      Partition: 'Default',
+      Job: 'mail/0',
+      Affects: '1 dead letter',
+    });
+    await ui.save('Replay');
+    await expect(ui.row('mail/')).toHaveText([/^mail\/2/]);
+  });
+
+async function killJobs(tenant: Tenant, partition: string, length: number) {
+  for (let i = 0; i < length; i++) {
+    await tenant.api('POST', '/push', { items: [{ queue: 'mail', partition, payload: i }] });
+    await tenant.consume('mail', 'mailers', 1, error);
+  }
+}
+
+for (const action of ['Delete all', 'Replay all'])
+  test(`${action} takes only the dead letters that match the typed filter and were counted`, async ({ ui, tenant }) => {
+    await killJobs(tenant, 'live', 10);
+    await killJobs(tenant, 'test', 2);
+    await ui.open('queues/detail', { queue: 'mail', state: 'dead' });
+    await expect(ui.row('SMTP')).toHaveCount(12);
+    await ui.field('Partition').pressSequentially('test');
+    await ui.click(action);
+    await ui.expectSummary({
+      Cluster: tenant.slug,
+      Queue: 'mail',
+      'Consumer group': 'mailers',
+      Partition: 'test',
+      Affects: '2 dead letters',
+    });
+    await killJobs(tenant, 'test', 1);
+    await (action === 'Delete all' ? ui.confirm(action, 'mail') : ui.save(action));
+    await expect(ui.page.locator('body')).toContainText(/2 dead letters deleted|2 of 2 replayed/);
+    expect(await tenant.api('GET', '/dlq?queue=mail')).toMatchObject({ total: 11 });
+  });
+
+test('Delete all asks again if jobs have died and the broker knows no exact end @long', async ({ ui, tenant }) => {
+  await ui.page.route(/dlq\?.*before=/, (route) =>
+    route.fulfill({ status: 400, json: { error: 'unknown parameter' } }),
+  );
+  await killJobs(tenant, 'test', 1);
+  await ui.open('dead-letters', { queue: 'mail' });
+  await ui.click('Delete all');
+  await expect(ui.dialog).toContainText('1 dead letter');
+  await killJobs(tenant, 'test', 1);
+  await ui.submit('Delete all', { 'Type “mail” to confirm': 'mail' });
+  await ui.expectError('have changed');
+  await expect(ui.dialog).toContainText('2 dead letters');
+  await ui.save('Delete all');
+  await ui.expectToast('2 dead letters deleted');
+});
+
+test('Retry all now takes only the partition that the list shows', async ({ ui, tenant }) => {
+  await runJobs(tenant, 1, 'failed');
+  await tenant.push('mail');
+  await tenant.api('POST', '/ack', { ...(await pop(tenant)), status: 'failed' });
+  await ui.open('queues/detail', { queue: 'mail' });
+  await ui.submit('Retry all now', { Partition: 'p0' });
+  await expect(ui.dialog).toContainText('Partitionp0Affects1 retrying job');
+  await ui.save('Retry all now');
+  await ui.expectToast('1 job made due');
 });

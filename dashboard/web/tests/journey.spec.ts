@@ -42,8 +42,7 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
     expect(push()).toBe(201);
     await admin.go('Queues');
     await admin.follow('orders');
-    await expect(admin.stat('Pending')).toHaveText('1');
-    await admin.follow('Browse messages');
+    await expect(admin.stat('Waiting')).toHaveText('1');
     await expect(admin.row('{"hello":"world"}')).toBeVisible();
   });
 

@@ -12,7 +12,7 @@ test('a Kafka group shows its members and its lag, and a record its key', async 
   execFileSync('kcat', [...join, '-e', 'orders']);
   produce('bob=second\neve=third\n');
   await ui.open('groups/detail', { group: 'billing', queue: 'orders' });
-  await expect(ui.stat('Lag')).toContainText('2');
+  await expect(ui.stat('Backlog')).toContainText('2');
   await expect(ui.stat('Last poll')).toContainText(/just now|ago/);
 
   const member = spawn('kcat', [...join, 'orders'], { stdio: 'ignore' });

@@ -12,14 +12,14 @@ test('a deep link survives login and a revoked session @long', async ({ visitor:
   await ui.expectError(/password/);
   await ui.expectAccessible();
   await ui.logIn(tenant.email, password);
-  await expect(ui.stat('Pending')).toHaveText('1');
+  await expect(ui.stat('Waiting')).toHaveText('1');
 
   await operator.open('admin/users/detail', { id: tenant.email });
   await operator.act('End all sessions');
   await expect(ui.main).toContainText('Your session has ended');
   await ui.logIn(tenant.email, password);
   await ui.expectTitle('orders');
-  await expect(ui.stat('Pending')).toHaveText('1');
+  await expect(ui.stat('Waiting')).toHaveText('1');
 });
 
 test('an expired session returns to the login form @long', ({ visitor: ui }) =>

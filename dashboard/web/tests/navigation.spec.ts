@@ -42,8 +42,8 @@ test('merged and hidden pages keep their addresses and their names in the search
     ['streams', 'Streams', 'Streams', 'Streams'],
     ['ephemeral', 'Ephemeral queues', 'Ephemeral queues', 'Queues'],
     ['traces', 'Traces', 'Traces', 'Queues'],
-    ['dead-letters', 'Dead letters', 'Dead letters', 'Queues'],
-    ['messages', 'Messages', /^Messages$|^Search/, 'Queues'],
+    ['dead-letters', 'Dead letters', 'Jobs', 'Queues'],
+    ['messages', 'Messages', 'Jobs', 'Queues'],
     ['admin/system', 'System', 'System', 'System'],
     ['admin/cells', 'Cells', 'Cells', 'System'],
   ] as const) {

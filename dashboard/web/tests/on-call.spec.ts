@@ -9,20 +9,20 @@ interface Effort {
 }
 
 /** Runs steps from the overview and checks the clicks and searches that the browser saw meanwhile. */
-async function journey(ui: Dashboard, steps: () => Promise<void>) {
+async function journey(ui: Dashboard, steps: () => Promise<void>, maxClicks = 4) {
   await ui.open('');
   await ui.expectTitle('Overview');
   const effort = await ui.page.evaluateHandle(() => {
     const effort: Effort = { clicks: 0, searches: 0 };
-    // Enter in a field clicks the form's button too, but without a pointer.
     addEventListener('pointerdown', () => effort.clicks++, true);
-    addEventListener('keydown', (event) => (effort.searches += Number(event.key === 'Enter')), true);
+    // Playwright chooses an option without a pointer.
+    addEventListener('input', (e) => effort[e.target instanceof HTMLSelectElement ? 'clicks' : 'searches']++, true);
     return effort;
   });
   await steps();
   const { clicks, searches } = await effort.jsonValue();
   expect(clicks).toBeGreaterThan(0);
-  expect(clicks).toBeLessThanOrEqual(4);
+  expect(clicks).toBeLessThanOrEqual(maxClicks);
   expect(searches).toBeLessThanOrEqual(1);
 }
 
@@ -30,7 +30,6 @@ const finding = (ui: Dashboard, text: RegExp) => ui.main.getByRole('link', { nam
 
 async function search(ui: Dashboard, text: string) {
   await ui.field('Search').fill(text);
-  await ui.page.keyboard.press('Enter');
 }
 
 async function pop(tenant: Tenant, group: string) {
@@ -48,6 +47,25 @@ const order = (n: number) => ({
 
 const pushOrders = (tenant: Tenant, from: number, count: number) =>
   tenant.api('POST', '/push', { items: Array.from({ length: count }, (_, i) => order(from + i)) });
+
+for (const unordered of [false, true])
+  for (const status of ['failed', 'dlq'])
+    test(`three clicks show a job's error and payload and run it again: ${status}, unordered ${unordered}`, async ({
+      ui,
+      tenant,
+    }) => {
+      await tenant.api('POST', '/configure', { queue: 'orders', options: { unordered, retryBackoffMs: 3_600_000 } });
+      await pushOrders(tenant, 7, 1);
+      await tenant.api('POST', '/ack', { ...(await pop(tenant, 'billing')), status, error: 'card declined' });
+      const steps = async () => {
+        await finding(ui, /(in|on) orders/).click();
+        await expect(ui.main).toContainText('c7x');
+        await expect(ui.main).toContainText('card declined');
+        await (status === 'dlq' ? ui.act('Replay') : ui.click('Retry now'));
+      };
+      await journey(ui, steps, 3);
+      expect(await pop(tenant, 'billing')).toMatchObject({ data: { customer: 'c7x' } });
+    });
 
 test('one of two groups has stopped: name it, and say since when @long', async ({ ui, tenant }) => {
   await pushOrders(tenant, 0, 2);
@@ -93,8 +111,9 @@ test('nothing reads a queue: name it, and show its backlog over the chosen range
       WHERE queue_id IN (SELECT id FROM queen.queues WHERE name = 'never-read')`,
   ]);
   await journey(ui, async () => {
-    await finding(ui, /^never-read has no consumer group, with 3 messages waiting for up to \d+ min/).click();
+    await finding(ui, /^never-read has no consumer group, with a backlog of 3 jobs up to \d+ min/).click();
     await ui.expectTitle('never-read');
+    await ui.follow('Activity');
     await ui.main.getByText('24 h').first().click();
     for (const name of [/^Backlog/, /^Throughput/])
       await expect(ui.main.getByRole('img', { name }).locator('.uplot')).toHaveAttribute('data-minutes', '1440');
@@ -118,10 +137,10 @@ test('a message blocks its partition: see its attempts and last error, and dead-
     await finding(ui, /^A message blocks billing on orders/).click();
     await expect(ui.main).toContainText('order-0');
     await expect(ui.main).toContainText(/Producer\S.* \(API key \w+\)/);
-    await expect(ui.row('billing').getByRole('cell')).toContainText(['billing', '4', '<b>timeout 3', 'In flight']);
+    await expect(ui.row('billing').getByRole('cell')).toContainText(['billing', '4', '<b>timeout 3', 'Running']);
     await ui.expectAccessible();
     await ui.click('Move to dead letters');
-    await ui.save('Move message');
+    await ui.save('Move to dead letters');
     await expect(ui.main).toContainText('Dead-lettered after 3 retries: <b>timeout 3');
   });
   expect(await pop(tenant, 'billing')).toMatchObject({ transactionId: 'order-1' });
@@ -132,12 +151,12 @@ test('find order 123 among a million messages, with progress and a way to stop @
   for (let n = 0; n < 1_000_000; n += 10_000) await pushOrders(tenant, n, 10_000);
 
   await journey(ui, async () => {
-    await ui.go('Messages');
+    await ui.searchJobs();
     await search(ui, 'order-123');
     await expect(ui.main).toContainText('Search complete · 1 found in 1,000,000 messages', { timeout: 120_000 });
     await ui.follow('order-123');
     await expect(ui.field('Payload')).toContainText('c123x');
-    await ui.follow('Messages');
+    await ui.follow('Jobs');
     await expect(ui.main).toContainText('Search complete · 1 found');
   });
 
@@ -145,7 +164,7 @@ test('find order 123 among a million messages, with progress and a way to stop @
   let steps = 0;
   await ui.page.route('**/messages/search?*', (route) => (++steps === 3 ? undefined : route.continue()));
   await journey(ui, async () => {
-    await ui.go('Messages');
+    await ui.follow('orders');
     await search(ui, 'C123X');
     await expect(ui.main).toContainText(/Searching · 0 found in 1\d\d,\d{3} of 1,000,000 messages/);
     await expect(ui.main.getByRole('meter')).toHaveAttribute('aria-valuenow', /^1\d$/);
@@ -161,19 +180,21 @@ test('find order 123 among a million messages, with progress and a way to stop @
   });
 });
 
-test('redrive only the dead letters with one error @long', async ({ ui, tenant }) => {
+test('replay only the dead letters with one error @long', async ({ ui, tenant }) => {
   await tenant.push('payments', 9);
   for (const error of ['timeout after 30 s', 'timeout after 5 s', 'timeout after 5 s: card declined'])
     await tenant.consume('payments', 'billing', 3, error);
 
   await journey(ui, async () => {
     await finding(ui, /^9 dead letters to review in payments/).click();
-    await ui.click('Redrive these', ui.row(/^timeout after <n> s6/));
-    await expect(ui.dialog).toContainText('Redrive 6 dead letters?');
-    await ui.save('Start redrive');
-    await expect(ui.row('Done')).toContainText('6 of 6 moved');
-    await expect(ui.row('billing')).toHaveText([/declined/, /declined/, /declined/]);
+    await ui.fill({ Error: ['timeout after <n> s'] });
+    await ui.click('Replay all');
+    await expect(ui.dialog).toContainText('Errortimeout after <n> sAffects6 dead letters');
+    await ui.save('Replay all');
+    await expect(ui.row('Done')).toContainText('6 of 6 replayed');
   });
+  await ui.fill({ Error: [''] });
+  await expect(ui.row('billing')).toHaveText([/declined/, /declined/, /declined/]);
 });
 
 test('find a message by the indented text that its page shows @long', async ({ ui, tenant }) => {
@@ -191,17 +212,18 @@ test('select dead letters, and filter them by a part of a name @long', async ({ 
   await ui.fill({ Queue: 'pa' });
   await expect(ui.main).toContainText('No queue is named paChoose one: payments, repairs');
   await ui.fill({ Queue: 'pay', 'Consumer group': 'bill' });
+  for (const name of ['payments', 'billing']) await ui.follow(name);
   await expect(ui.field('Queue')).toHaveValue('payments');
-  await expect(ui.row('billing')).toHaveCount(5);
+  await expect(ui.row('declined')).toHaveCount(5);
 
   await ui.submit('Replay selected', { 'Select payments-0': true, 'Select payments-3': true });
   await ui.save('Replay');
-  await ui.expectToast('2 messages replayed');
-  await expect(ui.row('billing')).toHaveCount(3);
+  await ui.expectToast('2 dead letters replayed');
+  await expect(ui.row('declined')).toHaveCount(3);
   await ui.expectAccessible();
-  await ui.submit('Delete selected', { 'Select all on this page': true });
-  await ui.confirm('Delete 3 dead letters', 'delete');
-  await expect(ui.main).toContainText('No dead letters match');
+  await ui.submit('Delete selected', { 'Select dead jobs on this page': true });
+  await ui.confirm('Delete selected', 'delete');
+  await expect(ui.main).toContainText('No dead jobs match');
 });
 
 test('timers open on the queues that have some @long', async ({ ui, tenant }) => {
@@ -222,7 +244,7 @@ test('timers open on the queues that have some @long', async ({ ui, tenant }) =>
   await expect(ui.row('later')).toHaveText(['later1', 'much-later1']);
 });
 
-test('Messages loads previews only, and Back keeps the page @long', async ({ ui, tenant }) => {
+test('the list loads previews only, and Back keeps the page @long', async ({ ui, tenant }) => {
   await pushOrders(tenant, 0, 120);
   await tenant.api('POST', '/push', { items: [{ ...order(120), payload: 'x'.repeat(1_000_000) }] });
   const list = ui.page.waitForResponse(/api\/v1\/messages\?/);
@@ -233,9 +255,9 @@ test('Messages loads previews only, and Back keeps the page @long', async ({ ui,
     await expect(ui.row(last)).toBeVisible();
     await ui.click('Next');
   }
-  for (const back of [() => ui.page.goBack(), () => ui.follow('Messages')]) {
+  for (const back of [() => ui.page.goBack(), () => ui.follow('Jobs')]) {
     await ui.follow('order-20');
-    await ui.expectTitle('Message');
+    await ui.expectTitle('Job');
     await back();
     await expect(ui.main).toContainText('Page 3');
   }
@@ -244,7 +266,7 @@ test('Messages loads previews only, and Back keeps the page @long', async ({ ui,
 test("a threshold selects its webhook's alert @long", async ({ ui, tenant, server }) => {
   await ui.open('webhooks');
   await ui.click('New webhook');
-  const fields = { 'key.expiring': false, 'Oldest unread': '5m', 'Dead letters': '0' };
+  const fields = { 'key.expiring': false, 'Backlog age': '5m', 'Dead letters': '0' };
   await ui.submit('Save', { URL: 'https://localhost:1/hook', ...fields });
   await ui.take('Secret');
   expect(await server.admin('GET', `/clusters/${tenant.slug}/webhooks`)).toMatchObject({

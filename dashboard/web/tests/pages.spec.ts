@@ -41,12 +41,12 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
   const clusterPages: Tour = {
     Overview: [markup],
     'Getting started': ['1 message stored'],
-    Queues: [markup, [markup, markup], ['Jobs', 'No waiting jobs'], ['Dead', 'Replay'], ['Options', 'Lease time']],
+    Queues: [markup, [markup, markup], ['Dead', 'Replay all'], ['Activity', 'Partitions'], ['Options', 'Lease time']],
     'Consumer groups': [markup, [markup, markup]],
     Traces: [markup, [markup, JSON.stringify(markup)]],
     'Schedules and timers': ['No pending timers'],
     'Key-value store': ['carts', ['carts', markup]],
-    'Ephemeral queues': [markup, [markup, 'Pending']],
+    'Ephemeral queues': [markup, [markup, 'Backlog']],
     'Plan and usage': ['Unlimited: Request rate', ['Table', 'Peak storage']],
     'API keys': [markup],
     People: [markup],
@@ -111,7 +111,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
   const hiddenPages: Tour = {
     streams: ['No stream queries'],
     messages: [markup, [markup, JSON.stringify(markup)]],
-    'dead-letters': [markup, [markup, 'Common errors']],
+    'dead-letters': [markup],
   };
   for (const [path, steps] of Object.entries(hiddenPages)) {
     await ui.open(path, { cluster: slug });

@@ -23,6 +23,7 @@ test('create, configure, push to, clear and delete a queue', async ({ ui, tenant
     options: {
       leaseTime: 45,
       deadLetterQueue: false,
+      dlqAfterMaxRetries: false,
       retryLimit: 9,
       retentionEnabled: true,
       completedRetentionSeconds: 3600,
@@ -38,7 +39,7 @@ test('create, configure, push to, clear and delete a queue', async ({ ui, tenant
   await ui.save('Push', { Payload: '1', Partition: 'p0', 'Transaction ID': 'jobs-0' });
   await ui.expectToast('Duplicate');
   await expect(ui.stat('Stored')).toHaveText('2');
-  await expect(ui.main.getByRole('img', { name: 'Backlog. Latest: Pending 2, In flight 0' })).toBeVisible();
+  await expect(ui.main.getByRole('img', { name: 'Backlog. Latest: Backlog 2, Running 0' })).toBeVisible();
   const widerBuckets = ui.page.waitForResponse(
     async (r) => r.url().includes('queue-ops') && ((await r.json()) as { bucketMinutes: number }).bucketMinutes > 1,
   );
@@ -49,6 +50,7 @@ test('create, configure, push to, clear and delete a queue', async ({ ui, tenant
   await ui.confirm('Clear partition', 'p0');
   await expect(ui.stat('Stored')).toHaveText('1');
   await ui.click('Clear');
+  await ui.expectSummary({ Cluster: tenant.slug, Queue: 'jobs', Affects: '1 message, 0 dead letters, 0 delayed' });
   await ui.confirm('Clear queue', 'jobs');
   await expect(ui.stat('Stored')).toHaveText('0');
   await ui.click('Delete');
@@ -70,16 +72,16 @@ test('a payload is pushed, shown and copied without rounding', async ({ ui }) =>
   await ui.click('Push a copy');
   await ui.save('Push');
   await ui.click('Move to dead letters');
-  await ui.save('Move message', { Reason: 'blocks the partition' });
-  await ui.go('Messages');
+  await ui.save('Move to dead letters', { Reason: 'blocks the partition' });
+  await ui.searchJobs();
   await expect(ui.row(payload)).toHaveCount(2);
-  await ui.fill({ Status: ['dead'] });
+  await ui.fill({ State: ['dead'] });
   await expect(ui.row(payload)).toHaveText([/^big/]);
 });
 
 test('10,000 partitions can be paged, sorted and searched, and the view is a link', async ({ ui, tenant }) => {
   await tenant.push('wide', 10_000);
-  await ui.open('queues/detail', { queue: 'wide' });
+  await ui.open('queues/detail', { queue: 'wide', tab: 'activity' });
   await ui.click('Partition');
   await ui.click('Next');
   await ui.page.reload();
@@ -96,16 +98,16 @@ test('seek and delete a consumer group', async ({ ui, tenant }) => {
   await tenant.consume('orders', 'billing', 1);
   await ui.open('groups');
   await ui.follow('billing');
-  await expect(ui.stat('Lag')).toHaveText('2');
+  await expect(ui.stat('Backlog')).toHaveText('2');
   await ui.click('Seek all partitions');
   await ui.save('Seek', { 'Move to': ['end'] });
-  await expect(ui.stat('Lag')).toHaveText('0');
+  await expect(ui.stat('Backlog')).toHaveText('0');
   await ui.click('Seek', ui.row('p1'));
   await ui.save('Seek', { 'Move to': ['start'] });
-  await expect(ui.stat('Lag')).toHaveText('1');
+  await expect(ui.stat('Backlog')).toHaveText('1');
   await ui.click('Seek all partitions');
   await ui.save('Seek', { Time: '2020-01-01T00:00' });
-  await expect(ui.stat('Lag')).toHaveText('3');
+  await expect(ui.stat('Backlog')).toHaveText('3');
   await ui.click('Delete');
   await ui.confirm('Delete group', 'billing');
   await expect(ui.main).toContainText('No consumer groups yet');
@@ -116,6 +118,7 @@ test('set a retry backoff and see the partition wait', async ({ ui, tenant }) =>
   await ui.open('queues');
   await ui.follow('orders');
   await ui.follow('Options');
+  await ui.main.getByText('More options').click();
   await ui.submit('Review changes', {
     'First retry backoff': '1h',
     'Longest retry backoff': '2h',
@@ -146,9 +149,10 @@ test('create an unordered queue and see its running and waiting jobs', async ({ 
   }
   await ui.open('queues');
   await ui.follow('thumbnails');
-  await expect(ui.main).toContainText(/Waiting or retrying\s*3/);
+  await expect(ui.main).toContainText(/Waiting\s*3/);
   await expect(ui.main).toContainText(/Running\s*2/);
   await ui.follow('Options');
+  await ui.main.getByText('More options').click();
   await ui.submit('Review changes', { 'Leases per partition': '4' });
   await ui.save('Save options');
   await ui.open('groups');
@@ -156,7 +160,7 @@ test('create an unordered queue and see its running and waiting jobs', async ({ 
   await expect(ui.row('Default').last()).toContainText('2 running');
 });
 
-test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant }) => {
+test('page, replay and delete dead letters, singly and in bulk', async ({ ui, tenant }) => {
   await tenant.push('orders', 90);
   await tenant.consume('orders', 'billing', 90, 'card declined');
   await ui.open('dead-letters', { queue: 'orders' });
@@ -164,31 +168,30 @@ test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant
   await expect(ui.row('billing')).toHaveCount(40);
   await ui.act('Replay');
   await expect(ui.row('billing')).toHaveCount(39);
+  await ui.click('Inspect');
   await ui.click('Delete');
-  await ui.confirm('Delete dead letter', 'delete');
+  await ui.confirm('Delete', 'delete');
   await expect(ui.row('billing')).toHaveCount(38);
 
-  await ui.click('Redrive');
-  await ui.submit('Preview', { 'Error contains': 'timeout' });
-  await ui.expectError('No dead letters match');
-  await ui.submit('Preview', { 'Error contains': 'declined', 'At most': '5', 'Destination queue': 'retries' });
+  await ui.click('Replay all');
+  await ui.fill({ 'Error contains': 'timeout' });
+  await expect(ui.dialog).toContainText('Affects0 dead letters');
+  await ui.submit('Replay all', { 'Error contains': 'declined', 'At most': '5', 'Destination queue': 'retries' });
   await ui.expectError('needs both');
-  await ui.submit('Preview', { 'Destination partition': 'all' });
-  await expect(ui.dialog).toContainText('Redrive 5 dead letters?');
-  await ui.save('Start redrive');
-  await expect(ui.row('Done')).toContainText('5 of 5 moved');
+  await expect(ui.dialog).toContainText('Affects5 dead letters');
+  await ui.save('Replay all', { 'Destination partition': 'all' });
+  await expect(ui.row('Done')).toContainText('5 of 5 replayed');
   await expect(ui.row('billing')).toHaveCount(33);
   expect(await tenant.api('GET', '/resources/queues/retries')).toMatchObject({ totals: { total: 5 } });
 
   await ui.click('Previous');
-  await ui.click('Redrive');
-  await ui.submit('Preview', { 'Messages per second': '1' });
-  await ui.save('Start redrive');
-  await ui.act('Stop redrive');
+  await ui.click('Replay all');
+  await ui.save('Replay all', { 'Messages per second': '1' });
+  await ui.act('Stop replay');
   await expect(ui.row('Cancelled')).toBeVisible();
-  await ui.click('Purge');
-  await ui.confirm('Purge dead letters', 'orders');
-  await expect(ui.main).toContainText('No dead letters');
+  await ui.click('Delete all');
+  await ui.confirm('Delete all', 'orders');
+  await expect(ui.main).toContainText('No dead jobs');
 });
 
 test('a failed call is shown as a failure, never as zero', async ({ ui, tenant }) => {
@@ -197,16 +200,16 @@ test('a failed call is shown as a failure, never as zero', async ({ ui, tenant }
   await ui.open('');
   await expect(ui.main.locator('.unavailable')).toHaveCount(3);
   await expect(ui.main.getByRole('alert')).toHaveText([/Could not load/]);
-  await expect(ui.main).not.toContainText(/Pending|All clear|No queues/);
+  await expect(ui.main).not.toContainText(/Backlog|All clear|No queues/);
   await ui.page.unrouteAll();
-  await expect(ui.stat('Pending')).toHaveText('2');
+  await expect(ui.stat('Backlog')).toHaveText('2');
 
   await ui.page.route('**/api/v1/**', (route) => route.fulfill({ status: 502, body: '<h1>Bad Gateway</h1>' }));
   await ui.expectError(/Not updated since.*502/);
-  await ui.go('Messages');
+  await ui.searchJobs();
   await ui.expectError('Could not load');
   await ui.page.unrouteAll();
-  await ui.click('Retry');
+  await ui.click('Try again');
   await expect(ui.row('orders')).toHaveCount(2);
 });
 
@@ -235,19 +238,22 @@ test('a broker serves the queue pages only with authentication off', async ({ vi
     await expect(ui.main).toContainText('All clear');
     await expect(ui.sidebar).not.toContainText(/Schedules|Plan|Access|Tenants/);
     await expect(ui.page.locator('a[href^="/docs"]')).toHaveCount(0); // a broker has no manual
-    await ui.go('Messages');
+    await ui.searchJobs();
     await ui.click('Push message');
     await ui.save('Push', { Queue: 'bare' });
     await expect(ui.row('bare')).toContainText('world');
     expect(await parked).toMatchObject({ messages: [{ data: { hello: 'world' } }] });
     await ui.go('Queues');
-    for (const link of ['bare', 'Jobs']) await ui.follow(link);
+    await ui.follow('bare');
     await expect(ui.stat('Running')).toHaveText('1');
     const { messages } = (await parked) as { messages: [object] };
     await client(`http://${address}/api/v1`)('POST', '/ack', { ...messages[0], status: 'dlq' });
     await ui.go('Overview');
     await ui.follow('1 dead letter to review in bare');
-    await expect(ui.row('bare')).toBeVisible();
+    await ui.click('Replay all');
+    await expect(ui.dialog).toContainText(`Broker${address}`);
+    await ui.save('Replay all');
+    await expect(ui.row('Done')).toContainText('1 of 1 replayed');
   } finally {
     await ui.page.close();
     await broker.stop();
@@ -282,4 +288,16 @@ test('a queue says how many unfinished messages have expired @long', async ({ ui
     .toMatchObject({ totals: { unfinishedMsgs: 4 } });
   await ui.open('queues/detail', { queue: 'orders' });
   await expect(page.getByText('4 unfinished messages expired in the last day')).toBeVisible();
+});
+
+test('seven options show at first, and dead letters count as kept while either option keeps them', async ({
+  ui,
+  tenant,
+}) => {
+  await tenant.api('POST', '/configure', { queue: 'orders', options: { deadLetterQueue: false } });
+  await ui.open('queues/detail', { queue: 'orders', tab: 'options' });
+  await expect(ui.field('Keep dead letters')).toBeChecked();
+  await expect(ui.main.locator('input:visible')).toHaveCount(7);
+  await ui.main.getByText('More options').click();
+  await expect(ui.main.locator('input:visible')).toHaveCount(27);
 });

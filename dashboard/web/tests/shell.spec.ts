@@ -25,7 +25,7 @@ test('every link fits a small laptop, and the search finds the rest', async ({ o
     await expect(navigation.getByRole('link').last()).toBeInViewport({ ratio: 1 });
   }
 
-  await ui.follow('Pending');
+  await ui.follow('Backlog');
   await ui.expectTitle('Queues');
   for (const [text, title] of Object.entries({
     'API K': 'API keys',
@@ -56,7 +56,7 @@ test('long names are shown whole, and leave the buttons in view', async ({ ui, t
   await ui.open('dead-letters');
   const inspect = ui.main.getByRole('button', { name: 'Inspect' }).first();
   await expect(inspect).toBeVisible();
-  await ui.main.getByRole('heading', { name: 'Most dead letters' }).hover();
+  await ui.main.getByRole('heading', { name: 'Jobs' }).hover();
   await ui.page.mouse.wheel(0, 200); // down only: the button must need no sideways scrolling
   await expect(inspect).toBeInViewport({ ratio: 1 });
 });
@@ -84,7 +84,7 @@ test('an outage is one banner, and a suspension offers no retry', async ({ ui, t
   await server.admin('PUT', `/clusters/${tenant.slug}/status`, { status: 'suspended' });
   await ui.open('queues');
   await expect(alerts).toHaveText([/The cluster is suspended/]);
-  await expect(ui.main.getByRole('button', { name: 'Retry' })).toHaveCount(0);
+  await expect(ui.main.getByRole('button', { name: 'Try again' })).toHaveCount(0);
 });
 
 test('a refused value is explained in the words of the form', async ({ operator: ui }) => {

@@ -11,7 +11,7 @@ test('pause and resume a consumer group, and find its metrics', async ({ ui, ten
   expect(await depth()).toMatchObject({ paused: true });
 
   await ui.open('');
-  await ui.follow('billing is paused on orders, with 1 message waiting');
+  await ui.follow('billing is paused on orders, with a backlog of 1 job');
   await ui.act('Resume');
   await expect(ui.main).not.toContainText('has been paused');
   expect(await depth()).toMatchObject({ paused: false });

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { typingDelay } from '../lib/settled';
-import { Store } from '../lib/store';
+import { Store, useStore } from '../lib/store';
 import { api } from './client';
 import { toApiError, type ApiError } from './http';
 
@@ -23,7 +23,7 @@ const refreshes = new Store(0);
 export const refresh = () => refreshes.set(refreshes.get() + 1);
 
 /** Counts the calls of refresh. Results that were kept from before one may be out of date. */
-export const refreshCount = () => refreshes.get();
+export const useRefreshCount = () => useStore(refreshes);
 
 /**
  * Loads a URL, and reloads it every `interval` ms while the tab is visible. A null URL loads nothing.
@@ -77,7 +77,9 @@ export function useQuery<T>(
 
 const manyRows = 1000;
 
+export const paceFor = (rows: number) => (rows > manyRows ? slow : live);
+
 /** Polls a list that the server returns whole: live while it is short, slowly once it has many rows. */
 export function useSizedQuery<T>(url: string, rows: (data: T) => number): Query<T> {
-  return useQuery<T>(url, (data) => (data && rows(data) > manyRows ? slow : live));
+  return useQuery<T>(url, (data) => paceFor(data ? rows(data) : 0));
 }

@@ -3,7 +3,8 @@ import { showName } from '../lib/names';
 
 /** The group of consumers that name no group. */
 export const defaultGroup = '__QUEUE_MODE__';
-export const groupLabel = (name: string) => (name === defaultGroup ? '(default group)' : showName(name));
+export const groupName = (name: string) => (name === defaultGroup ? '(default group)' : name);
+export const groupLabel = (name: string) => showName(groupName(name));
 
 export interface Counts {
   total: number;
@@ -31,10 +32,6 @@ export interface QueueSummary {
   /** Absent on brokers of the previous release. */
   noConsumerSeconds?: number;
 }
-
-/** The queues that have dead letters, the most first. */
-export const withDeadLetters = (queues: QueueSummary[]) =>
-  queues.filter((q) => q.messages.deadLetter).sort((a, b) => b.messages.deadLetter - a.messages.deadLetter);
 
 export type QueueOptions = Record<string, string | number | boolean | null>;
 
@@ -73,6 +70,8 @@ export interface Payload {
   /** The start of the JSON text, in a list that was asked for previews. */
   payloadPreview?: string;
   payloadBytes?: number;
+  /** The text around the match of a search. */
+  excerpt?: string;
 }
 
 /** How a group has fared with a message that it has not completed. */
@@ -97,26 +96,28 @@ export interface BlockedPartition extends Delivery {
   lagSeconds: number;
 }
 
-/** What lists and searches both return of a message. */
-export interface MessageRow {
-  id: string;
-  transactionId: string;
-  partitionId: string;
+/** A message as one consumer group sees it. Routes that take no group describe the one that has fared worst. */
+export interface Job extends Payload {
+  transactionId: string | null;
   queue: string;
   partition: string;
+  partitionId: string;
   offset: number;
-  status: string;
   createdAt: string;
-  /** This and the following describe the group that has fared worst. Brokers of the previous release omit them. */
-  state?: string;
+  state: string;
   consumerGroup?: string | null;
-  attempts?: number;
-  lastError?: string | null;
+  attempts: number;
+  lastError: string | null;
+  /** Null on a retrying job that is due. */
   retryAt?: string | null;
-  /** Only a delayed job has these two. */
+  /** Its leases expired repeatedly, so it waits for its turn. */
+  suspect?: boolean;
+  leaseExpiresAt?: string | null;
+  deadLetterId: string | null;
+  failedAt: string | null;
+  /** Only a delayed job has these two. It has no offset yet. */
   deliverAt?: string;
   timerKey?: string;
-  deadLetterId?: string | null;
   replay?: {
     replayedAt: string;
     /** The latest copy. Null if it is gone, or outside the queue that was searched. */
@@ -124,12 +125,8 @@ export interface MessageRow {
   };
 }
 
-export interface SearchMatch extends MessageRow {
-  excerpt?: string;
-}
-
 export interface SearchPage {
-  matches: SearchMatch[];
+  matches: Job[];
   scanned: number;
   total: number;
   unreadable: number;
@@ -137,7 +134,9 @@ export interface SearchPage {
   nextCursor: string | null;
 }
 
-export interface Message extends MessageRow, Payload {
+export interface Message extends Job {
+  id: string;
+  status: string;
   producerSub: string | null;
   retryCount: number;
   errorMessage?: string | null;
@@ -150,16 +149,10 @@ export interface MessagePage<T> {
   nextCursor: string | null;
 }
 
-export interface DeadLetter extends Payload {
+export interface DeadLetter extends Omit<Job, 'state' | 'attempts' | 'lastError' | 'deadLetterId'> {
   id: string;
-  transactionId: string | null;
-  partitionId: string | null;
-  queue: string;
-  partition: string;
-  consumerGroup: string;
   errorMessage: string | null;
   retryCount: number;
-  failedAt: string;
 }
 
 export interface ErrorSignature {

@@ -58,7 +58,7 @@ export function startRouter() {
     if (!url?.startsWith(base) || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
     event.preventDefault();
     // The link to a page's parent returns to the list that it was opened from, with its filters and page.
-    if (link?.rel === 'up' && visit().from === url) history.back();
+    if (link?.rel === 'up' && visit().from?.split('?')[0] === link.pathname) history.back();
     else navigate(url);
   });
 }

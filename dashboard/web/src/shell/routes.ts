@@ -37,13 +37,13 @@ import { System } from '../pages/operator/system';
 import { TenantDetail, Tenants } from '../pages/operator/tenants';
 import { UserDetail, UserList } from '../pages/operator/users';
 import { People } from '../pages/organization/people';
-import { DeadLetters } from '../pages/queues/dead-letters';
 import { Queue } from '../pages/queues/detail';
 import { EphemeralDetail, EphemeralQueues } from '../pages/queues/ephemeral';
 import { GroupDetail, Groups } from '../pages/queues/groups';
+import { JobDetail } from '../pages/queues/job';
+import { AllJobs } from '../pages/queues/jobs';
 import { KeyValue } from '../pages/queues/kv';
 import { Queues } from '../pages/queues/list';
-import { MessageDetail, Messages } from '../pages/queues/messages';
 import { StreamDetail, Streams } from '../pages/queues/streams';
 import { Traces } from '../pages/queues/traces';
 import { lazy } from '../ui/lazy';
@@ -93,8 +93,15 @@ const sections: Section[] = [
     pages: [
       { path: 'queues', title: 'Queues', for: 'queues', page: Queues, detail: Queue },
       { path: 'groups', title: 'Consumer groups', for: 'queues', page: Groups, detail: GroupDetail },
-      { path: 'messages', title: 'Messages', for: 'queues', page: Messages, detail: MessageDetail, hidden: () => true },
-      { path: 'dead-letters', title: 'Dead letters', for: 'queues', page: DeadLetters, hidden: () => true },
+      {
+        path: 'messages',
+        title: 'Jobs and messages',
+        for: 'queues',
+        page: AllJobs,
+        detail: JobDetail,
+        hidden: () => true,
+      },
+      { path: 'dead-letters', title: 'Dead letters', for: 'queues', page: AllJobs, hidden: () => true },
       {
         path: 'ephemeral',
         title: 'Ephemeral queues',
@@ -265,7 +272,7 @@ export const guides: Partial<Record<string, string>> = {
   queues: '/docs/guides/concepts',
   groups: '/docs/guides/consume',
   ephemeral: '/docs/guides/ephemeral',
-  messages: '/docs/guides/produce',
+  messages: '/docs/guides/failing-jobs',
   'dead-letters': '/docs/guides/dead-letters',
   traces: '/docs/guides/trace-events',
   schedules: '/docs/guides/schedules',

@@ -39,7 +39,7 @@ export function Failure({ error, retry, children }: RenderableProps<{ error: Api
       action={
         retry && (
           <button type="button" onClick={retry}>
-            Retry
+            Try again
           </button>
         )
       }

@@ -1,7 +1,7 @@
 import { BookOpen, ChevronLeft, type LucideIcon } from 'lucide-preact';
 import type { ComponentChildren, RenderableProps } from 'preact';
 import { useContext, useEffect } from 'preact/hooks';
-import { here, href } from '../lib/router';
+import { here, href, type Params } from '../lib/router';
 import { DocsLink, PageGuide } from './docs';
 import { OneBanner } from './feedback';
 import { SupportLink } from './support';
@@ -24,7 +24,7 @@ export function Page({
   actions,
   parent,
   children,
-}: RenderableProps<Heading & { parent?: [label: string, page: string] }>) {
+}: RenderableProps<Heading & { parent?: [label: string, page: string, params?: Params] }>) {
   useTitle(title);
   const guide = useContext(PageGuide);
   return (
@@ -32,7 +32,7 @@ export function Page({
       <div class="page-header">
         <div>
           {parent && (
-            <a class="row" rel="up" href={href(parent[1])}>
+            <a class="row" rel="up" href={href(parent[1], parent[2])}>
               <ChevronLeft />
               {parent[0]}
             </a>
@@ -138,15 +138,17 @@ export function Segmented({
   param,
   value,
   options,
+  link = here,
 }: {
   param: string;
   value: string;
   options: Record<string, string>;
+  link?: (params: Params) => string;
 }) {
   return (
     <div class="segmented">
       {Object.entries(options).map(([key, label]) => (
-        <a key={key} href={here({ [param]: key })} aria-current={key === value || undefined}>
+        <a key={key} href={link({ [param]: key })} aria-current={key === value || undefined}>
           {label}
         </a>
       ))}

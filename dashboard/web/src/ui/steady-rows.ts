@@ -14,7 +14,7 @@ const inUse = (body: HTMLElement | null) =>
  */
 export function useSteadyRows<T>(rows: T[], rowId: (row: T) => unknown) {
   const { at, polled } = useContext(LoadedQuery);
-  const body = useRef<HTMLTableSectionElement>(null);
+  const body = useRef<HTMLElement | null>(null);
   const last = useRef({ at, ids: '', shown: new Map<string, T>() });
   const [, render] = useState({});
 
@@ -34,6 +34,10 @@ export function useSteadyRows<T>(rows: T[], rowId: (row: T) => unknown) {
   const release = () => held && setTimeout(() => render({}));
   return {
     shown: [...shown].map(([id, row]) => ({ id, row, gone: !fresh.has(id) })),
-    bodyProps: { ref: body, onPointerLeave: release, onFocusOut: release },
+    bodyProps: {
+      ref: (element: HTMLElement | null) => void (body.current = element),
+      onPointerLeave: release,
+      onFocusOut: release,
+    },
   };
 }

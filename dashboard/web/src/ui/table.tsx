@@ -158,14 +158,23 @@ const collator = new Intl.Collator('en', { numeric: true });
 const compare = (a: string | number, b: string | number) =>
   typeof a === 'number' && typeof b === 'number' ? a - b : collator.compare(String(a), String(b));
 
+/** Released links sort by these former titles. */
+const renamed: Partial<Record<string, string>> = {
+  Pending: 'Backlog',
+  Lag: 'Backlog',
+  'In flight': 'Running',
+  'Oldest unread': 'Backlog age',
+};
+
 /** Searches, sorts and pages a complete list in the browser, rendering one page. Its state is in the URL. */
-export function SearchTable<T>({ text, ...table }: TableProps<T> & { text: (row: T) => string }) {
-  const { q = '', sort, order } = useParams();
+export function SearchTable<T>({ text, ...table }: TableProps<T> & { text?: (row: T) => string }) {
+  const { q = '', sort: named = '', order } = useParams();
+  const sort = renamed[named] ?? named;
   const wanted = useOffset();
   if (!table.rows.length) return <Table {...table} />;
 
   const descending = order === 'desc';
-  const rows = table.rows.filter((row) => text(row).toLowerCase().includes(q.toLowerCase()));
+  const rows = table.rows.filter((row) => !text || text(row).toLowerCase().includes(q.toLowerCase()));
   const value = table.columns.find((c) => c.title === sort)?.value;
   if (value) rows.sort((a, b) => compare(value(a), value(b)) * (descending ? -1 : 1));
   const offset = wanted < rows.length ? wanted : 0;
@@ -173,9 +182,11 @@ export function SearchTable<T>({ text, ...table }: TableProps<T> & { text: (row:
     setParams({ sort: title, order: title === sort && descending ? null : 'desc', offset: null });
   return (
     <>
-      <div class="toolbar">
-        <SearchBox label={table.label} value={q} onInput={(q) => setParams({ q, offset: null })} />
-      </div>
+      {text && (
+        <div class="toolbar">
+          <SearchBox label={table.label} value={q} onInput={(q) => setParams({ q, offset: null })} />
+        </div>
+      )}
       <Table
         {...table}
         rows={rows.slice(offset, offset + pageSize)}

@@ -20,10 +20,7 @@ export const Badges = ({ of }: { of: string[] }) => (
 const statuses: [Tone, string[]][] = [
   ['good', ['active', 'completed', 'delivered', 'done', 'ready', 'stable', 'connected']],
   ['info', ['processing', 'running', 'replayed', 'shadow']],
-  [
-    'warn',
-    ['lagging', 'retrying', 'grace', 'draining', 'push_blocked', 'export_only', 'degraded', 'paused', 'ejected'],
-  ],
+  ['warn', ['behind', 'retrying', 'grace', 'draining', 'push_blocked', 'export_only', 'degraded', 'paused', 'ejected']],
   ['bad', ['stopped', 'blocked', 'failing']],
   ['bad', ['dead', 'dead_letter', 'failed', 'suspended', 'deleting', 'down', 'database_down', 'key_rejected']],
 ];

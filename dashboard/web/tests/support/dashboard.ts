@@ -52,6 +52,12 @@ export class Dashboard {
     if (tab) await this.follow(tab, this.tabs);
   }
 
+  /** Opens the list of jobs for all queues. */
+  async searchJobs() {
+    await this.go('Queues');
+    await this.follow('Search jobs');
+  }
+
   async follow(name: string, within = this.front) {
     await within.getByRole('link', { name, exact: true }).first().click();
   }

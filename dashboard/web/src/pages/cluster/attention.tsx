@@ -23,7 +23,7 @@ export function Attention() {
     <Findings
       sources={[query]}
       found={found}
-      allClear="No failing jobs, refused requests, stopped or lagging groups, unread queues, or dead letters."
+      allClear="No failing jobs, refused requests, unread queues or dead letters, and no group is stopped or behind."
     />
   );
 }

@@ -43,7 +43,7 @@ export function Overview() {
               empty={<NoQueues />}
               columns={[
                 { title: 'Queue', cell: (q) => <QueueLink queue={q.name} /> },
-                numeric('Pending', (q) => q.messages.pending),
+                numeric('Backlog', (q) => q.messages.pending),
                 numeric('Size', (q) => q.retainedBytes, bytes),
               ]}
             />
@@ -64,13 +64,8 @@ function Tiles({ totals: { queues, partitions, messages, lag } }: { totals: Tota
         note={`with ${plural(partitions, 'partition')}`}
         link={href('queues')}
       />
-      <Stat label="Pending" value={count(messages.pending)} note="not yet acknowledged" link={queuesBy('Pending')} />
-      <Stat
-        label="In flight"
-        value={count(messages.processing)}
-        note="leased to consumers"
-        link={queuesBy('In flight')}
-      />
+      <Stat label="Backlog" value={count(messages.pending)} note="unfinished jobs" link={queuesBy('Backlog')} />
+      <Stat label="Running" value={count(messages.processing)} note="leased to workers" link={queuesBy('Running')} />
       <Stat
         label="Dead letters"
         value={count(messages.deadLetter)}
@@ -78,9 +73,9 @@ function Tiles({ totals: { queues, partitions, messages, lag } }: { totals: Tota
         link={href('dead-letters')}
       />
       <Stat
-        label="Oldest pending"
+        label="Backlog age"
         value={messages.pending ? duration(Math.round(lag.time.max)) : '–'}
-        note="since it was pushed"
+        note="of its oldest job"
         link={href('groups')}
       />
     </dl>

@@ -134,7 +134,7 @@ export function GettingStarted() {
           {({ messages }) =>
             messages.total ? (
               <Notice tone="good">
-                {plural(messages.total, 'message')} stored. <a href={href('messages')}>Browse messages</a>
+                {plural(messages.total, 'message')} stored. <a href={href('messages')}>See the jobs</a>
               </Notice>
             ) : (
               <Notice>Waiting for your first message…</Notice>

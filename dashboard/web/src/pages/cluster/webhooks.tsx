@@ -75,8 +75,8 @@ function Thresholds({ of: initial = {} }: { of: Webhook['thresholds'] }) {
   );
   return (
     <Fieldset legend="Alert above">
-      {field('lag_messages', 'Lag', 'count', 'Messages of one group')}
-      {field('lag_seconds', 'Oldest unread', 'seconds', 'Age for one group')}
+      {field('lag_messages', 'Backlog', 'count', 'Jobs of one group')}
+      {field('lag_seconds', 'Backlog age', 'seconds', 'Age for one group')}
       {field('dead_letters', 'Dead letters', 'count', 'In one queue; 0 alerts on the first')}
     </Fieldset>
   );

@@ -11,7 +11,7 @@ import { Card, Segmented } from '../../ui/layout';
 
 const ranges = { 15: '15 min', 60: '1 h', 360: '6 h', 1440: '24 h' };
 const throughputSeries = ['Pushed', 'Delivered', 'Completed', 'Failed'];
-const backlogSeries = ['Pending', 'In flight'];
+const backlogSeries = ['Backlog', 'Running'];
 const maxBacklogSamples = 200;
 
 const minutesAgo = (minutes: string) => new Date(Date.now() - Number(minutes) * 60_000).toISOString();
@@ -66,7 +66,7 @@ export function Backlog({ queue, counts, createdAt }: { queue?: string; counts: 
   return (
     <Card
       title="Backlog"
-      about="Messages not yet acknowledged"
+      about="Unfinished jobs"
       actions={<Segmented param="minutes" value={minutes} options={ranges} />}
     >
       <Loaded query={history}>

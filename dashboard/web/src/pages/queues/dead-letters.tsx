@@ -1,304 +1,123 @@
-import { CircleCheck, SearchX } from 'lucide-preact';
-import { useState } from 'preact/hooks';
+// Actions on dead letters that the user has picked from the list.
 import { api } from '../../api/client';
-import { path, toApiError } from '../../api/http';
+import { invalid, path, toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
-import {
-  groupLabel,
-  withDeadLetters,
-  type DeadLetter,
-  type ErrorSignature,
-  type MessagePage,
-  type QueueSummary,
-} from '../../api/queues';
+import type { DeadLetter, Job, MessagePage } from '../../api/queues';
 import { can } from '../../api/session';
-import { count, plural, sentence } from '../../lib/format';
+import { count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
-import { here, href, useParams, withQuery } from '../../lib/router';
-import { ConfirmDialog, Dialog, openDialog, Opens } from '../../ui/dialog';
-import { Empty, Loaded, Notice, toast } from '../../ui/feedback';
-import { Filters, Input } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
-import { actions, CursorPages, numeric, Table } from '../../ui/table';
+import { withQuery } from '../../lib/router';
+import { Confirm, ConfirmButton, Dialog, Opens } from '../../ui/dialog';
+import { Loaded, Notice } from '../../ui/feedback';
+import { Input, type Values } from '../../ui/form';
+import { Facts } from '../../ui/layout';
 import { Time } from '../../ui/values';
-import { PayloadView, previewBytes, TaskPreview } from './messages';
-import { previewRedrive, Redrives, StartRedrive } from './redrive';
-import { forEachLetter, Replay, ReplayButton, theseLetters } from './replay';
-import { Unmatched } from './unmatched';
+import { nameJobs } from './job-actions';
+import { PayloadView } from './payload';
 
-const rowsShown = 5;
+export const DestinationFields = () => (
+  <div class="fields">
+    <Input name="toQueue" label="Destination queue" placeholder="The original" />
+    <Input name="toPartition" label="Destination partition" placeholder="The original" />
+  </div>
+);
 
-export function DeadLetters() {
-  const { queue, consumerGroup, partition, signature } = useParams();
-  const filter = { queue, consumerGroup, partition, signature };
-  const url = withQuery('/api/v1/dlq', filter);
-  async function purge() {
-    const { deleted, more } = await api.delete<{ deleted: number; more: boolean }>(url);
-    if (more) throw new Error(`${plural(deleted, 'dead letter')} deleted, and more remain. Purge again to continue.`);
-    return `${plural(deleted, 'dead letter')} deleted`;
+export function readDestination(values: Values) {
+  const [queue, partition] = [values.text('toQueue'), values.text('toPartition')];
+  if (!queue !== !partition)
+    throw invalid(queue ? 'toPartition' : 'toQueue', 'A destination needs both a queue and a partition.');
+  return queue ? { queue, partition } : undefined;
+}
+
+/**
+ * Acts on dead letters one at a time, by offset, which keeps their order in a partition. One that is already gone counts
+ * as done, so after a failure the same dialog can be submitted again.
+ */
+async function forEachLetter(jobs: Job[], act: (id: string, job: Job) => Promise<unknown>) {
+  for (const [done, job] of jobs.toSorted((a, b) => a.offset - b.offset).entries()) {
+    try {
+      await act(job.deadLetterId ?? '', job);
+    } catch (failure) {
+      const error = toApiError(failure);
+      if (jobs.length === 1) throw error;
+      if (error.status !== 404)
+        throw new Error(`Stopped after ${done} of ${jobs.length}: ${error.message}`, { cause: failure });
+    }
   }
-  const empty =
-    consumerGroup || signature ? (
-      <Empty icon={SearchX} title="No dead letters match these filters">
-        <a href={href('dead-letters', { queue })}>Show all{queue && ` of ${showName(queue)}`}</a>
-      </Empty>
-    ) : (
-      <Empty icon={CircleCheck} title={`No dead letters${queue ? ` in ${showName(queue)}` : ''}`} />
+}
+
+export function ReplayButton({ label = 'Replay', jobs }: { label?: string; jobs: Job[] }) {
+  async function replay(values: Values) {
+    const destination = readDestination(values);
+    const results: string[] = [];
+    await forEachLetter(jobs, async (id) =>
+      results.push((await api.post<{ result: string }>(path`/api/v1/dlq/${id}/replay`, destination)).result),
     );
+    const duplicates = results.filter((result) => result === 'duplicate').length;
+    const replayed = `${plural(results.length - duplicates, 'dead letter')} replayed`;
+    return duplicates ? `${replayed}; ${count(duplicates)} already in the queue` : replayed;
+  }
+  if (!can('admin')) return null;
   return (
-    <Page
-      title="Dead letters"
-      about="Messages that a consumer group gave up on."
-      actions={
-        can('admin') && (
-          <>
-            {queue && (
-              <Opens label="Purge" kind="danger">
-                <ConfirmDialog title="Purge dead letters" name={queue} onSubmit={purge}>
-                  This permanently deletes every dead letter that matches the filters, on all pages.
-                </ConfirmDialog>
-              </Opens>
-            )}
-            <Opens label="Redrive" kind="primary">
-              <StartRedrive {...filter} />
-            </Opens>
-          </>
-        )
-      }
+    <Opens label={label}>
+      <Confirm
+        title="Replay"
+        scope="cluster"
+        target={nameJobs(jobs)}
+        count={plural(jobs.length, 'dead letter')}
+        harmless
+        onSubmit={replay}
+      >
+        <p>A replay pushes a copy to the end of the partition. Every consumer group of the queue receives it.</p>
+        <DestinationFields />
+      </Confirm>
+    </Opens>
+  );
+}
+
+function remove(id: string, { partitionId, transactionId }: Job) {
+  if (!transactionId) throw new Error('Only “Delete all” can delete a dead letter that has no transaction ID.');
+  return api.delete(withQuery(path`/api/v1/messages/${partitionId}/${transactionId}`, { id }));
+}
+
+export function DeleteButton({ label, jobs }: { label: string; jobs: Job[] }) {
+  const letters = plural(jobs.length, 'dead letter');
+  return (
+    <ConfirmButton
+      label={label}
+      scope="cluster"
+      target={nameJobs(jobs)}
+      count={letters}
+      typed="delete"
+      run={() => forEachLetter(jobs, remove)}
+      done={`${letters} deleted`}
     >
-      <Redrives queue={queue} />
-      {queue ? <CommonErrors queue={queue} /> : <AffectedQueues />}
-      <Card>
-        <Filters>
-          <Input name="queue" label="Queue" placeholder="All" initial={queue} />
-          <Input name="consumerGroup" label="Consumer group" placeholder="All" initial={consumerGroup} />
-          <Input name="partition" label="Partition" placeholder="All" initial={partition} />
-        </Filters>
-        {signature && (
-          <Notice action={<a href={here({ signature: null })}>Show all errors</a>}>
-            Only the error <code>{signature}</code>
-          </Notice>
-        )}
-        <CursorPages<MessagePage<DeadLetter>>
-          url={withQuery(url, { preview: previewBytes })}
-          next={(page) => page.nextCursor}
-        >
-          {({ messages }) => (messages.length ? <Letters rows={messages} /> : <Unmatched>{empty}</Unmatched>)}
-        </CursorPages>
-      </Card>
-    </Page>
+      A deleted dead letter cannot be replayed.
+    </ConfirmButton>
   );
 }
 
-function Letters({ rows }: { rows: DeadLetter[] }) {
-  const [ids, setIds] = useState<string[]>([]);
-  const selected = rows.filter((d) => ids.includes(d.id));
-  const admin = can('admin');
-  return (
-    <>
-      {admin && (
-        <div class="toolbar selection">
-          <label class="selectable">
-            <input
-              type="checkbox"
-              aria-label="Select all on this page"
-              checked={selected.length === rows.length}
-              indeterminate={selected.length > 0 && selected.length < rows.length}
-              onChange={(e) => setIds(e.currentTarget.checked ? rows.map((d) => d.id) : [])}
-            />
-            {selected.length ? `${count(selected.length)} selected` : 'Select all on this page'}
-          </label>
-          {selected.length > 0 && (
-            <>
-              <Opens label="Replay selected">
-                <Replay letters={selected} />
-              </Opens>
-              <Delete label="Delete selected" letters={selected} />
-            </>
-          )}
-        </div>
-      )}
-      <Table<DeadLetter>
-        label="Dead letters"
-        rowId={(d) => d.id}
-        rows={rows}
-        columns={[
-          {
-            title: 'Transaction ID',
-            cell: (d) => (
-              <div class="selectable">
-                {admin && (
-                  <input
-                    type="checkbox"
-                    aria-label={`Select ${d.transactionId ?? d.id}`}
-                    checked={ids.includes(d.id)}
-                    onChange={(e) => setIds(e.currentTarget.checked ? [...ids, d.id] : ids.filter((id) => id !== d.id))}
-                  />
-                )}
-                <div>
-                  <code>{showName(d.transactionId ?? '–')}</code>
-                  <small>
-                    <Time at={d.failedAt} />
-                  </small>
-                  <TaskPreview of={d} />
-                </div>
-              </div>
-            ),
-          },
-          {
-            title: 'Queue',
-            cell: (d) => (
-              <>
-                <a href={here({ queue: d.queue })}>{showName(d.queue)}</a>
-                <small>{showName(d.partition)}</small>
-              </>
-            ),
-          },
-          { title: 'Group', cell: (d) => groupLabel(d.consumerGroup) },
-          { title: 'Error', cell: (d) => <span class="preview">{d.errorMessage || '–'}</span> },
-          actions((d) => (
-            <>
-              <Opens label="Inspect">
-                <Inspect letter={d} />
-              </Opens>
-              {admin && (
-                <>
-                  <ReplayButton id={d.id} />
-                  {d.transactionId && <Delete label="Delete" letters={[d]} />}
-                </>
-              )}
-            </>
-          )),
-        ]}
-      />
-    </>
-  );
-}
-
-function AffectedQueues() {
-  const query = useQuery<{ queues: QueueSummary[] }>('/api/v1/resources/queues');
-  const queues = withDeadLetters(query.data?.queues ?? []);
-  if (!queues.length) return null; // the list below reports failures
-  return (
-    <Card
-      title="Most dead letters"
-      about="Select a queue to see its common errors"
-      actions={
-        queues.length > rowsShown && <a href={href('queues', { sort: 'Dead letters', order: 'desc' })}>All queues</a>
-      }
-    >
-      <Table<QueueSummary>
-        label="Most dead letters"
-        rowId={(q) => q.name}
-        rows={queues.slice(0, rowsShown)}
-        columns={[
-          { title: 'Queue', cell: (q) => <a href={here({ queue: q.name })}>{showName(q.name)}</a> },
-          numeric('Dead letters', (q) => q.messages.deadLetter),
-        ]}
-      />
-    </Card>
-  );
-}
-
-function CommonErrors({ queue }: { queue: string }) {
-  const { consumerGroup, partition } = useParams();
-  const [all, setAll] = useState(false);
-  const query = useQuery<{ signatures: ErrorSignature[] }>(withQuery('/api/v1/analytics/dlq-signatures', { queue }));
-  const total = query.data?.signatures.length;
-  if (total === 0) return null;
-  const redrive = ({ signature }: ErrorSignature) =>
-    previewRedrive({ queue, consumerGroup, filter: { partition, signature } }).then(openDialog, (error: unknown) =>
-      toast(toApiError(error).message, 'bad'),
-    );
-  return (
-    <Card
-      title="Common errors"
-      about="Among the newest 10,000; IDs and numbers other than status codes are ignored"
-      actions={
-        !all &&
-        (total ?? 0) > rowsShown && (
-          <button type="button" onClick={() => setAll(true)}>
-            Show more
-          </button>
-        )
-      }
-    >
-      <Loaded query={query}>
-        {({ signatures }) => (
-          <Table<ErrorSignature>
-            label="Common errors"
-            rowId={(s) => s.signature}
-            rows={all ? signatures : signatures.slice(0, rowsShown)}
-            columns={[
-              {
-                title: 'Error',
-                kind: 'wrap',
-                cell: (s) => <a href={here({ signature: s.signature })}>{s.signature}</a>,
-              },
-              numeric('Dead letters', (s) => s.count),
-              actions(
-                (s) =>
-                  can('admin') &&
-                  s.signature && (
-                    <button type="button" onClick={() => void redrive(s)}>
-                      Redrive these
-                    </button>
-                  ),
-              ),
-            ]}
-          />
-        )}
-      </Loaded>
-    </Card>
-  );
-}
-
-function Inspect({ letter }: { letter: DeadLetter }) {
-  const query = useQuery<MessagePage<DeadLetter>>(withQuery('/api/v1/dlq', { id: letter.id }));
+/** The page of a job shows only its newest dead letter, but each group can have one. */
+export function Inspect({ job }: { job: Job }) {
+  const query = useQuery<MessagePage<DeadLetter>>(withQuery('/api/v1/dlq', { id: job.deadLetterId }));
+  const names = Object.entries(nameJobs([job])).map(([label, name = '']) => [label, showName(name)] as const);
   return (
     <Dialog title="Dead letter" wide>
-      {letter.errorMessage && <Notice tone="warn">{letter.errorMessage}</Notice>}
-      <Facts
-        of={{
-          Queue: showName(letter.queue),
-          Partition: showName(letter.partition),
-          Group: groupLabel(letter.consumerGroup),
-          'Transaction ID': letter.transactionId,
-          Retries: letter.retryCount,
-          Failed: <Time at={letter.failedAt} />,
-        }}
-      />
+      <Facts of={{ ...Object.fromEntries(names), Attempts: job.attempts, Failed: <Time at={job.failedAt} /> }} />
       <Loaded query={query}>
-        {({ messages }) => {
-          const whole = messages.find((d) => d.id === letter.id);
-          return whole ? <PayloadView of={whole} /> : <Notice>This dead letter has been replayed or deleted.</Notice>;
-        }}
-      </Loaded>
-    </Dialog>
-  );
-}
-
-function Delete({ label, letters }: { label: string; letters: DeadLetter[] }) {
-  async function remove() {
-    await forEachLetter(letters, ({ id, partitionId, transactionId }) => {
-      if (!partitionId || !transactionId) throw new Error('A dead letter without a transaction ID can only be purged.');
-      return api.delete(withQuery(path`/api/v1/messages/${partitionId}/${transactionId}`, { id }));
-    });
-    return `${sentence(theseLetters(letters))} deleted`;
-  }
-  return (
-    <Opens label={label} kind="danger">
-      <ConfirmDialog title={`Delete ${theseLetters(letters)}`} name="delete" onSubmit={remove}>
-        This permanently deletes{' '}
-        {letters.length === 1 ? (
+        {({ messages: [letter] }) => (
           <>
-            the dead letter of <code>{letters[0]?.transactionId}</code>
+            <Notice tone="warn">
+              <span class="error-text">{letter ? letter.errorMessage : 'It has been replayed or deleted.'}</span>
+            </Notice>
+            {letter && <PayloadView of={letter} />}
           </>
-        ) : (
-          'the selected dead letters'
         )}
-        .
-      </ConfirmDialog>
-    </Opens>
+      </Loaded>
+      <div class="row">
+        <ReplayButton jobs={[job]} />
+        {can('admin') && <DeleteButton label="Delete" jobs={[job]} />}
+      </div>
+    </Dialog>
   );
 }

@@ -1,23 +1,18 @@
 // Why a group is not advancing: its last poll and ack, and the messages that block its partitions.
-import { api } from '../../api/client';
-import { path } from '../../api/http';
-import type { JobState } from '../../api/jobs';
 import { live, useQuery } from '../../api/query';
-import { groupLabel, type BlockedPartition, type Delivery, type Group, type Message } from '../../api/queues';
+import { groupLabel, type BlockedPartition, type Delivery, type Group, type Job } from '../../api/queues';
 import { count, duration, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, withQuery } from '../../lib/router';
-import { FormDialog } from '../../ui/dialog';
-import { Loaded, Notice } from '../../ui/feedback';
-import { Input, type Values } from '../../ui/form';
+import { Loaded } from '../../ui/feedback';
 import { Card } from '../../ui/layout';
 import { numeric, Table, type Column } from '../../ui/table';
 import { Ago, Badge, Status, Time } from '../../ui/values';
 
 export const groupHref = (group: string, queue: string) => href('groups/detail', { group, queue });
 
-export const jobsHref = (queue: string, group?: string, state?: JobState) =>
-  href('queues/detail', { queue, tab: 'jobs', group, state });
+export const jobsHref = (queue: string, group?: string, state?: string) =>
+  href('queues/detail', { queue, group, state });
 
 /** A failed job is running again while none waits for a retry. */
 const failuresHref = (g: Group) => jobsHref(g.queue, g.name, g.retrying ? 'retrying' : 'running');
@@ -26,10 +21,13 @@ const failuresHref = (g: Group) => jobsHref(g.queue, g.name, g.retrying ? 'retry
 export const messageHref = (m: { partitionId: string; offset: number }) =>
   href('messages/detail', { partition: m.partitionId, offset: String(m.offset) });
 
+export const CopyLink = ({ of: { replay } }: { of: Job }) =>
+  replay?.copy ? <a href={messageHref(replay.copy)}>Its copy is {replay.copy.state}</a> : null;
+
 function stateOf(g: Group) {
   if (g.stopped) return 'stopped';
   if (g.pausedAt) return g.state;
-  return g.blockedPartitions ? 'blocked' : g.failing ? 'failing' : g.state;
+  return g.blockedPartitions ? 'blocked' : g.failing ? 'failing' : g.state.replace('Lagging', 'behind');
 }
 
 function GroupState({ of }: { of: Group }) {
@@ -53,14 +51,14 @@ function GroupState({ of }: { of: Group }) {
 
 export const groupColumns: Column<Group>[] = [
   { title: 'State', value: stateOf, cell: (g) => <GroupState of={g} /> },
-  numeric('Lag', (g) => g.lagMessages),
-  numeric('Oldest unread', (g) => g.lagSeconds, duration),
+  numeric('Backlog', (g) => g.lagMessages),
+  numeric('Backlog age', (g) => g.lagSeconds, duration),
   numeric('Leases', (g) => g.members),
   { title: 'Last poll', value: (g) => g.lastPollAt ?? '', cell: (g) => <Ago at={g.lastPollAt} /> },
   { title: 'Last ack', value: (g) => g.lastAckAt ?? '', cell: (g) => <Ago at={g.lastAckAt} /> },
 ];
 
-export function CrashSuspect() {
+function CrashSuspect() {
   return (
     <>
       <Badge tone="warn">Crash suspect</Badge>
@@ -73,7 +71,7 @@ export function NextAttempt({ of }: { of: Delivery }) {
   if (of.leaseExpiresAt)
     return (
       <>
-        <Badge tone="info">In flight</Badge>
+        <Badge tone="info">Running</Badge>
         <small>
           until <Time at={of.leaseExpiresAt} />
         </small>
@@ -81,7 +79,7 @@ export function NextAttempt({ of }: { of: Delivery }) {
     );
   if (of.retryAt) return <Time at={of.retryAt} />;
   if (of.suspect) return <CrashSuspect />;
-  return <>{of.next ? 'With the next poll' : 'After earlier messages'}</>;
+  return <>{of.next ? 'With the next poll' : 'After earlier jobs'}</>;
 }
 
 export function LastError({ of }: { of: Delivery }) {
@@ -105,8 +103,8 @@ export function BlockedPartitions({ queue, group }: { queue: string; group?: str
       title="Blocked partitions"
       about={
         total > blockedShown
-          ? `The ${blockedShown} most delivered of ${count(total)} messages that hold up their partitions`
-          : 'Later messages wait until this one is acknowledged or dead-lettered'
+          ? `The ${blockedShown} most attempted of ${count(total)} jobs that hold up their partitions`
+          : 'Later jobs wait until this one is acknowledged or dead-lettered'
       }
     >
       <Loaded query={query}>
@@ -117,7 +115,7 @@ export function BlockedPartitions({ queue, group }: { queue: string; group?: str
             rows={partitions}
             columns={[
               {
-                title: 'Message',
+                title: 'Job',
                 cell: (b) => (
                   <>
                     <a href={messageHref(b)}>
@@ -127,40 +125,14 @@ export function BlockedPartitions({ queue, group }: { queue: string; group?: str
                   </>
                 ),
               },
-              numeric('Deliveries', (b) => b.deliveries),
+              numeric('Attempts', (b) => b.deliveries),
               { title: 'Last error', kind: 'wrap', cell: (b) => <LastError of={b} /> },
-              { title: 'Next retry', cell: (b) => <NextAttempt of={b} /> },
-              numeric('Waiting', (b) => b.lagMessages),
+              { title: 'Next attempt', cell: (b) => <NextAttempt of={b} /> },
+              numeric('Backlog', (b) => b.lagMessages),
             ]}
           />
         )}
       </Loaded>
     </Card>
-  );
-}
-
-/** Without a group, it asks for one: a group that has not polled the partition yet is not listed with the message. */
-export function DeadLetterMessage({ message, group }: { message: Message; group?: Delivery & { name: string } }) {
-  async function move(values: Values) {
-    await api.post(path`/api/v1/messages/${message.partitionId}/${message.transactionId}/dlq`, {
-      consumerGroup: group?.name ?? values.optional('consumerGroup'),
-      error: values.optional('error'),
-      offset: message.offset,
-      force: true,
-    });
-    return 'Message moved to dead letters';
-  }
-  return (
-    <FormDialog title="Move to dead letters" submit="Move message" onSubmit={move}>
-      <p>
-        {group ? <strong>{groupLabel(group.name)}</strong> : 'The group'} skips this message and continues with the next
-        one. Other groups are not affected, and you can replay it later.
-      </p>
-      <Notice tone="warn">
-        If a consumer holds the message, its lease on this partition ends. The rest of that batch is delivered again.
-      </Notice>
-      {!group && <Input name="consumerGroup" label="Consumer group" placeholder="Default group" />}
-      <Input name="error" label="Reason" initial={group?.lastError} />
-    </FormDialog>
   );
 }

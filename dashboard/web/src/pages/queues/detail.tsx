@@ -1,12 +1,13 @@
 import { api } from '../../api/client';
 import { path } from '../../api/http';
+import { countsUrl, showCount, type JobPage } from '../../api/jobs';
 import { slow, useQuery, useSizedQuery } from '../../api/query';
-import { listedPartitions, type Partition, type QueueDetail } from '../../api/queues';
+import { listedPartitions, type Counts, type Partition, type QueueDetail } from '../../api/queues';
 import { can } from '../../api/session';
 import { bytes, count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
-import { ConfirmDialog, Opens } from '../../ui/dialog';
+import { Confirm, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Card, Page, Segmented, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable } from '../../ui/table';
@@ -14,7 +15,7 @@ import { Time } from '../../ui/values';
 import { Backlog, Throughput } from './charts';
 import { BlockedPartitions } from './delivery';
 import { QueueGroups } from './groups';
-import { Jobs } from './jobs';
+import { QueueJobs } from './jobs';
 import { Options } from './options';
 import { PushButton } from './push';
 import { QueueStorage } from './storage';
@@ -24,17 +25,8 @@ function Totals({ of: detail }: { of: QueueDetail }) {
   const partitions = plural(detail.partitionCount ?? detail.partitions.length, 'partition');
   return (
     <dl class="stats">
-      {detail.options['unordered'] ? (
-        <>
-          <Stat label="Waiting or retrying" value={count(pending - processing)} note="jobs without a worker" />
-          <Stat label="Running" value={count(processing)} note="jobs leased to workers" />
-        </>
-      ) : (
-        <>
-          <Stat label="Pending" value={count(pending)} note="not yet acknowledged" />
-          <Stat label="In flight" value={count(processing)} note="leased to consumers" />
-        </>
-      )}
+      <Stat label="Backlog" value={count(pending)} note="unfinished jobs" />
+      <Stat label="Running" value={count(processing)} note="leased to workers" />
       <Stat label="Dead letters" value={count(deadLetter)} note="failed and set aside" />
       <Stat label="Stored" value={count(total)} note={`${bytes(detail.retainedBytes)} in ${partitions}`} />
     </dl>
@@ -54,14 +46,10 @@ function Expired({ queue }: { queue: string }) {
 }
 
 export function Queue() {
-  const { queue = '', tab = 'activity', group } = useParams();
+  // Released links to the charts and partitions name no tab.
+  const { queue = '', minutes, sort, offset, tab = (minutes ?? sort ?? offset) ? 'activity' : 'jobs' } = useParams();
   const url = path`/api/v1/resources/queues/${queue}`;
   const query = useSizedQuery<QueueDetail>(`${url}?limit=${listedPartitions}`, (q) => q.partitions.length);
-  async function remove() {
-    await api.delete(url);
-    navigate(href('queues'));
-    return 'Queue deleted';
-  }
   return (
     <Page
       title={showName(queue)}
@@ -69,16 +57,13 @@ export function Queue() {
       actions={
         query.data && (
           <>
-            <a class="button" href={href('messages', { queue })}>
-              Browse messages
-            </a>
             {can('admin') && (
               <>
-                <Clear queue={queue} />
+                <Opens label="Clear">
+                  <Remove queue={queue} counts={query.data.totals} />
+                </Opens>
                 <Opens label="Delete" kind="danger">
-                  <ConfirmDialog title="Delete queue" name={queue} onSubmit={remove}>
-                    This permanently deletes the queue with its messages, timers, dead letters and consumer positions.
-                  </ConfirmDialog>
+                  <Remove queue={queue} counts={query.data.totals} entirely />
                 </Opens>
               </>
             )}
@@ -90,14 +75,19 @@ export function Queue() {
       <Loaded query={query}>
         {(detail) => (
           <>
-            <Segmented param="tab" value={tab} options={{ activity: 'Activity', jobs: 'Jobs', options: 'Options' }} />
+            <Segmented
+              param="tab"
+              value={tab}
+              options={{ jobs: 'Jobs', activity: 'Activity', options: 'Options' }}
+              link={(params) => href('queues/detail', { queue, ...params })}
+            />
+            <Expired queue={queue} />
             {tab === 'jobs' ? (
-              <Jobs key={group} queue={queue} group={group} />
+              <QueueJobs of={detail} />
             ) : tab === 'options' ? (
               <Options queue={queue} options={detail.options} />
             ) : (
               <>
-                <Expired queue={queue} />
                 <Totals of={detail} />
                 <QueueGroups queue={queue} />
                 <BlockedPartitions queue={queue} />
@@ -130,22 +120,47 @@ function Partitions({ detail: { name: queue, partitions, partitionCount = 0 } }:
           {
             title: 'Partition',
             value: (p) => p.name,
-            cell: (p) => <a href={href('messages', { queue, partition: p.name })}>{showName(p.name)}</a>,
+            cell: (p) => (
+              <a href={href('queues/detail', { queue, partition: p.name, state: 'all' })}>{showName(p.name)}</a>
+            ),
           },
-          numeric('Pending', (p) => p.stats.pending),
-          numeric('In flight', (p) => p.stats.processing),
+          numeric('Backlog', (p) => p.stats.pending),
+          numeric('Running', (p) => p.stats.processing),
           numeric('Dead letters', (p) => p.stats.deadLetter),
           numeric('Stored', (p) => p.stats.total),
           { title: 'Last push', value: (p) => p.newestMessage ?? '', cell: (p) => <Time at={p.newestMessage} /> },
-          actions((p) => can('admin') && <Clear queue={queue} partition={p.name} />),
+          actions(
+            (p) =>
+              can('admin') && (
+                <Opens label="Clear">
+                  <Remove queue={queue} partition={p.name} counts={p.stats} />
+                </Opens>
+              ),
+          ),
         ]}
       />
     </Card>
   );
 }
 
-function Clear({ queue, partition }: { queue: string; partition?: string }) {
-  const what = partition ? 'partition' : 'queue';
+interface RemoveProps {
+  queue: string;
+  partition?: string;
+  counts: Counts;
+  /** Deletes the queue instead of clearing it. */
+  entirely?: boolean;
+}
+
+function Remove({ queue, partition, counts: { total, deadLetter }, entirely }: RemoveProps) {
+  const { data, error } = useQuery<JobPage>(countsUrl({ queue, partition }));
+  const amount =
+    data &&
+    `${plural(total, 'message')}, ${plural(deadLetter, 'dead letter')}, ${showCount('delayed', data.counts)} delayed`;
+  async function remove() {
+    await api.delete(path`/api/v1/resources/queues/${queue}`);
+    navigate(href('queues'));
+    return 'Queue deleted';
+  }
   async function clear() {
     const result = await api.delete<{ deletedMessages: number; deletedDelayed?: number }>(
       withQuery(path`/api/v1/queues/${queue}/clear`, { partition }),
@@ -154,11 +169,19 @@ function Clear({ queue, partition }: { queue: string; partition?: string }) {
     return `${plural(result.deletedMessages, 'message')}${delayed} deleted`;
   }
   return (
-    <Opens label="Clear">
-      <ConfirmDialog title={`Clear ${what}`} name={partition ?? queue} onSubmit={clear}>
-        This permanently deletes all messages, delayed jobs, timers and dead letters of the {what}. The queue keeps its
-        options.
-      </ConfirmDialog>
-    </Opens>
+    <Confirm
+      title={`${entirely ? 'Delete' : 'Clear'} ${partition ? 'partition' : 'queue'}`}
+      scope="cluster"
+      target={{ Queue: queue, Partition: partition }}
+      count={{ error, data: amount }}
+      typed={partition ?? queue}
+      onSubmit={entirely ? remove : clear}
+    >
+      <p>
+        This permanently deletes all its messages, delayed jobs, timers and dead letters, for every group and whatever
+        the list's filters.{' '}
+        {entirely ? 'Its options and consumer positions are deleted too.' : 'The queue keeps its options.'}
+      </p>
+    </Confirm>
   );
 }

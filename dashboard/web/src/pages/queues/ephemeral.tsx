@@ -6,7 +6,7 @@ import { can } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams } from '../../lib/router';
-import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
@@ -143,17 +143,19 @@ export function EphemeralDetail() {
     navigate(href('ephemeral'));
     return 'Queue deleted';
   }
-  const buttons = (
+  const backlog = query.data && `A backlog of ${plural(query.data.pending, 'message')}`;
+  const subject = { scope: 'cluster', target: { Queue: queue }, typed: queue } as const;
+  const buttons = backlog && (
     <>
-      <Opens label="Reset">
-        <ConfirmDialog title="Reset queue" name={queue} onSubmit={reset}>
-          This drops all messages. Groups and options stay.
-        </ConfirmDialog>
+      <Opens label="Clear">
+        <Confirm title="Clear queue" {...subject} count={backlog} onSubmit={reset}>
+          <p>This drops all messages. Groups and options stay.</p>
+        </Confirm>
       </Opens>
       <Opens label="Delete" kind="danger">
-        <ConfirmDialog title="Delete queue" name={queue} onSubmit={remove}>
-          This deletes the queue with its messages, groups and options.
-        </ConfirmDialog>
+        <Confirm title="Delete queue" {...subject} count={backlog} onSubmit={remove}>
+          <p>This deletes the queue with its messages, groups and options.</p>
+        </Confirm>
       </Opens>
     </>
   );
@@ -168,7 +170,7 @@ function Backlog({ depth }: { depth: Depth }) {
   return (
     <>
       <dl class="stats">
-        <Stat label="Pending" value={count(depth.pending)} note="for the group furthest behind" />
+        <Stat label="Backlog" value={count(depth.pending)} note="for the group furthest behind" />
         <Stat label="Size" value={bytes(depth.bytes)} note={`in ${plural(depth.partitions.length, 'partition')}`} />
       </dl>
       <Card>
@@ -180,7 +182,7 @@ function Backlog({ depth }: { depth: Depth }) {
           empty={<Empty title="No group has polled this queue" />}
           columns={[
             { title: 'Group', value: (g) => g.group, cell: (g) => groupLabel(g.group) },
-            numeric('Pending', (g) => g.pending),
+            numeric('Backlog', (g) => g.pending),
             numeric('Skipped', (g) => g.skipped),
           ]}
         />
@@ -194,7 +196,7 @@ function Backlog({ depth }: { depth: Depth }) {
           empty={<Empty title="The queue is empty" />}
           columns={[
             { title: 'Partition', value: (p) => p.partition, cell: (p) => showName(p.partition) },
-            numeric('Pending', (p) => p.pending),
+            numeric('Backlog', (p) => p.pending),
             numeric('Size', (p) => p.bytes, bytes),
           ]}
         />

@@ -2,18 +2,19 @@ import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { useSizedQuery } from '../../api/query';
-import { defaultGroup, groupLabel, listedPartitions, type Cursor, type Group } from '../../api/queues';
+import { groupLabel, groupName, listedPartitions, type Cursor, type Group } from '../../api/queues';
 import { can } from '../../api/session';
 import { ago, count, duration, plural, sum } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
-import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, Opens, type Names } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable, Table, type Column } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
 import { BlockedPartitions, groupColumns, groupHref, jobsHref } from './delivery';
+import { nameFilter } from './job-actions';
 import { QueueLink } from './list';
 import { PauseOrResume, ScrapeHelp } from './workers';
 
@@ -83,6 +84,12 @@ export function Groups() {
 
 type CursorsByQueue = Partial<Record<string, { partitions: Cursor[] }>>;
 
+function describe(cursors: Cursor[]) {
+  const backlog = sum(cursors, (c) => c.offsetLag);
+  const atLeast = cursors.length === listedPartitions ? 'at least ' : '';
+  return `A backlog of ${atLeast}${plural(backlog, 'job')} in ${plural(cursors.length, 'partition')}`;
+}
+
 export function GroupDetail() {
   const { group = '', queue = '' } = useParams();
   const cursorsOf = (queues: CursorsByQueue) => queues[queue]?.partitions ?? [];
@@ -92,6 +99,7 @@ export function GroupDetail() {
   );
   const url = path`/api/v1/consumer-groups/${group}/queues/${queue}`;
   const summary = useGroups().data?.find((g) => g.name === group && g.queue === queue);
+  const target = nameFilter({ queue, consumerGroup: group });
   async function remove() {
     await api.delete(url);
     navigate(href('groups'));
@@ -107,21 +115,27 @@ export function GroupDetail() {
         </>
       }
       actions={
-        can('admin') && (
+        can('admin') &&
+        query.data && (
           <>
             <Opens label="Delete" kind="danger">
-              <ConfirmDialog
+              <Confirm
                 title="Delete group"
-                name={group === defaultGroup ? groupLabel(group) : group}
+                scope="cluster"
+                target={target}
+                count={describe(cursorsOf(query.data))}
+                typed={groupName(group)}
                 onSubmit={remove}
               >
-                This deletes the group's positions in this queue. If its consumers poll again, they start as a new
-                group.
-              </ConfirmDialog>
+                <p>
+                  This deletes the group's positions in this queue. If its consumers poll again, they start as a new
+                  group.
+                </p>
+              </Confirm>
             </Opens>
             {summary && (summary.pausedAt || !summary.kafka) && <PauseOrResume url={url} group={summary} />}
             <Opens label="Seek all partitions" kind="primary">
-              <Seek url={url} title="Seek all partitions" />
+              <Seek url={url} target={target} cursors={cursorsOf(query.data)} />
             </Opens>
           </>
         )
@@ -158,15 +172,15 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
       {cursors.length === listedPartitions && (
         <Notice tone="warn">
           This page covers only the first {count(listedPartitions)} partitions, by name. The list of groups has the
-          whole lag.
+          whole backlog.
         </Notice>
       )}
       <dl class="stats">
-        <Stat label="Lag" value={count(sum(cursors, (c) => c.offsetLag))} note="messages left to process" />
+        <Stat label="Backlog" value={count(sum(cursors, (c) => c.offsetLag))} note="unfinished jobs" />
         <Stat
-          label="Oldest unread"
+          label="Backlog age"
           value={duration(cursors.reduce((max, c) => Math.max(max, c.timeLagSeconds), 0))}
-          note="since it was pushed"
+          note="of its oldest job"
         />
         <Stat
           label="Consumed"
@@ -195,17 +209,21 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
                 ) : c.leases && c.leases > 1 ? (
                   <Badge tone="info">{c.leases} running</Badge>
                 ) : (
-                  <Status of={c.leaseActive ? 'processing' : 'idle'} />
+                  <Status of={c.leaseActive ? 'running' : 'idle'} />
                 ),
             },
             numeric('Consumed', (c) => c.totalConsumed),
-            numeric('Lag', (c) => c.offsetLag),
-            numeric('Oldest unread', (c) => c.timeLagSeconds, duration),
+            numeric('Backlog', (c) => c.offsetLag),
+            numeric('Backlog age', (c) => c.timeLagSeconds, duration),
             actions(
               (c) =>
                 can('admin') && (
                   <Opens label="Seek">
-                    <Seek url={url + path`/partitions/${c.partition}`} title={`Seek ${showName(c.partition)}`} />
+                    <Seek
+                      url={url + path`/partitions/${c.partition}`}
+                      target={nameFilter({ queue, consumerGroup: group, partition: c.partition })}
+                      cursors={[c]}
+                    />
                   </Opens>
                 ),
             ),
@@ -222,7 +240,7 @@ const effects: Record<string, string> = {
   end: 'The group skips every message it has not read yet.',
 };
 
-function Seek({ url, title }: { url: string; title: string }) {
+function Seek({ url, target: names, cursors }: { url: string; target: Names; cursors: Cursor[] }) {
   const [target, setTarget] = useState('time');
   async function seek(values: Values) {
     const body =
@@ -231,7 +249,7 @@ function Seek({ url, title }: { url: string; title: string }) {
     return `Position moved in ${plural(result.partitionsUpdated ?? Number(result.updated), 'partition')}`;
   }
   return (
-    <FormDialog title={title} submit="Seek" onSubmit={seek}>
+    <Confirm title="Seek" scope="cluster" target={names} count={describe(cursors)} onSubmit={seek}>
       <Select
         name="target"
         label="Move to"
@@ -242,6 +260,6 @@ function Seek({ url, title }: { url: string; title: string }) {
         <Input name="timestamp" label="Time" type="datetime-local" step={1} required hint="In your local time zone." />
       )}
       <Notice tone="warn">{effects[target]}</Notice>
-    </FormDialog>
+    </Confirm>
   );
 }

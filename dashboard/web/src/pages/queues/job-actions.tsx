@@ -1,15 +1,42 @@
-// The buttons that change unfinished jobs. They need the consumer role, like an ack.
-import { toApiError } from '../../api/http';
-import { cancelJob, retryAllJobs, retryJob, type JobGroup, type JobRef } from '../../api/jobs';
-import { refresh } from '../../api/query';
-import { groupLabel } from '../../api/queues';
-import { plural } from '../../lib/format';
+// The actions on unfinished jobs, and how confirmations name jobs.
+import { api } from '../../api/client';
+import { path, toApiError } from '../../api/http';
+import { cancelJob, countsUrl, retryAllJobs, retryJob, type JobFilter, type JobPage } from '../../api/jobs';
+import { live, refresh, useQuery } from '../../api/query';
+import { groupName, type Delivery, type Job, type Message } from '../../api/queues';
+import { localTime, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
-import { FormDialog, Opens } from '../../ui/dialog';
-import { toast } from '../../ui/feedback';
+import { Confirm, Opens } from '../../ui/dialog';
+import { Notice, toast } from '../../ui/feedback';
+import { Input, type Values } from '../../ui/form';
+
+const namesShown = 5;
+
+export function nameJobs(jobs: Job[]) {
+  function list(name: (job: Job) => string | null | undefined) {
+    const names = [...new Set(jobs.flatMap((job) => name(job) ?? []))];
+    const more = names.length > namesShown ? ` and ${names.length - namesShown} more` : '';
+    return names.length === 1 ? names[0] : names.slice(0, namesShown).map(showName).join(', ') + more;
+  }
+  return {
+    Queue: list((j) => j.queue),
+    'Consumer group': list((j) => (j.timerKey ? 'All' : j.consumerGroup && groupName(j.consumerGroup))),
+    Partition: list((j) => j.partition),
+    Job: list((j) => j.transactionId || `Offset ${j.offset}`),
+  };
+}
+
+export const nameFilter = ({ queue, consumerGroup, partition, signature, from, to }: JobFilter) => ({
+  Queue: queue,
+  'Consumer group': consumerGroup ? groupName(consumerGroup) : 'All',
+  Partition: partition ?? 'All',
+  Error: signature,
+  From: from && localTime(from).replace('T', ' '),
+  To: to && localTime(to).replace('T', ' '),
+});
 
 /** Asks for no confirmation, since the job would run anyway. */
-export function RetryNow({ job }: { job: JobRef }) {
+export function RetryNow({ job }: { job: Job }) {
   async function retry() {
     try {
       const { retried } = await retryJob(job);
@@ -26,38 +53,46 @@ export function RetryNow({ job }: { job: JobRef }) {
   );
 }
 
-export function RetryAll({ of }: { of: JobGroup }) {
-  const retry = async () => `${plural(await retryAllJobs(of), 'job')} made due`;
+export const RetryAll = ({ filter }: { filter: JobFilter }) => (
+  <Opens label="Retry all now">
+    <RetryAllDialog filter={filter} />
+  </Opens>
+);
+
+function RetryAllDialog({ filter }: { filter: JobFilter }) {
+  const { data, error } = useQuery<JobPage>(countsUrl(filter), live);
+  const count = { error, data: data && plural(data.counts?.retrying ?? 0, 'retrying job') };
+  const retry = async () => `${plural(await retryAllJobs(filter), 'job')} made due`;
   return (
-    <Opens label="Retry all now">
-      <FormDialog title="Retry all now?" submit="Retry all now" onSubmit={retry}>
-        <p>
-          Every job of <strong>{groupLabel(of.consumerGroup)}</strong> that waits for a retry in this queue becomes due,
-          including postponed jobs and crash suspects. Holds on partitions end. A job that fails again uses up one of
-          its retries.
-        </p>
-      </FormDialog>
-    </Opens>
+    <Confirm title="Retry all now" scope="cluster" target={nameFilter(filter)} count={count} harmless onSubmit={retry}>
+      <p>
+        They become due, including postponed jobs and crash suspects. Holds on partitions end. A job that fails again
+        uses up one of its retries.
+      </p>
+    </Confirm>
   );
 }
 
 /** `unread` means that no group has polled the queue yet. */
-export function CancelJob({ job, unread }: { job: JobRef; unread?: boolean }) {
+export function CancelJob({ job, unread }: { job: Job; unread?: boolean }) {
   const cancel = () => cancelJob(job).then(() => 'Job cancelled');
-  const name = <code>{showName(job.transactionId ?? '')}</code>;
   return (
     <Opens label="Cancel" kind="danger">
-      <FormDialog title="Cancel this job?" submit="Cancel job" dismiss="Keep job" danger onSubmit={cancel}>
+      <Confirm
+        title="Cancel job"
+        dismiss="Keep job"
+        scope="cluster"
+        target={nameJobs([job])}
+        count="1 job"
+        onSubmit={cancel}
+      >
         {job.timerKey ? (
-          <p>The delayed job {name} will be deleted, so no consumer group receives it.</p>
+          <p>The delayed job will be deleted, so no consumer group receives it.</p>
         ) : (
-          <>
-            <p>
-              {name} will no longer be delivered to <strong>{groupLabel(job.consumerGroup)}</strong>, and leaves no dead
-              letter. Other groups are not affected.
-            </p>
-            <p>A worker that is running it loses its lease, but may still finish the work.</p>
-          </>
+          <p>
+            The job will no longer be delivered to this group, and leaves no dead letter. A worker that is running it
+            loses its lease, but may still finish the work.
+          </p>
         )}
         {unread && !job.timerKey && (
           <p>
@@ -66,7 +101,39 @@ export function CancelJob({ job, unread }: { job: JobRef; unread?: boolean }) {
             you delete it.
           </p>
         )}
-      </FormDialog>
+      </Confirm>
     </Opens>
+  );
+}
+
+/** Without a group, it asks for one: a group that has not polled the partition yet is not listed with the message. */
+export function DeadLetterMessage({ message, group }: { message: Message; group?: Delivery & { name: string } }) {
+  async function move(values: Values) {
+    await api.post(path`/api/v1/messages/${message.partitionId}/${message.transactionId ?? ''}/dlq`, {
+      consumerGroup: group?.name ?? values.optional('consumerGroup'),
+      error: values.optional('error'),
+      offset: message.offset,
+      force: true,
+    });
+    return 'Job moved to dead letters';
+  }
+  return (
+    <Confirm
+      title="Move to dead letters"
+      scope="cluster"
+      target={nameJobs([{ ...message, consumerGroup: group?.name }])}
+      count="1 job"
+      onSubmit={move}
+    >
+      <p>
+        The group skips this job and continues with the next one. Other groups are not affected, and you can replay it
+        later.
+      </p>
+      <Notice tone="warn">
+        If a consumer holds the job, its lease on this partition ends. The rest of that batch is delivered again.
+      </Notice>
+      {!group && <Input name="consumerGroup" label="Consumer group" placeholder="Default group" />}
+      <Input name="error" label="Reason" initial={group?.lastError} />
+    </Confirm>
   );
 }

@@ -1,204 +1,231 @@
-// The jobs of one consumer group on one queue, by state.
-import { useCallback, useState } from 'preact/hooks';
+// The one list of jobs with its filters: on a queue's page for one consumer group, and on its own for all queues.
+import type { ComponentChildren } from 'preact';
+import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import { maxRowCount, type Job, type JobGroup, type JobPage, type JobState, type JobWait } from '../../api/jobs';
-import { live } from '../../api/query';
-import { groupLabel } from '../../api/queues';
+import { fetchJobs, groupStates, type JobRows } from '../../api/job-list';
+import { countsUrl, showCount, type JobFilter, type JobPage, type JobWait } from '../../api/jobs';
+import { live, paceFor, slow, useQuery } from '../../api/query';
+import { groupLabel, type DeadLetter, type Group, type MessagePage, type QueueDetail } from '../../api/queues';
 import { can } from '../../api/session';
-import { clip, count, plural, sentence } from '../../lib/format';
-import { showName } from '../../lib/names';
-import { here, href, setParams, useParams, withQuery } from '../../lib/router';
-import { Empty, Notice } from '../../ui/feedback';
-import { Select } from '../../ui/form';
-import { Card, Stat } from '../../ui/layout';
-import { actions, CursorPages, numeric, Table, type Column } from '../../ui/table';
-import { Ago, Time } from '../../ui/values';
-import { CrashSuspect, messageHref } from './delivery';
-import { CancelJob, RetryAll, RetryNow } from './job-actions';
-import { Preview, previewBytes, TaskPreview } from './messages';
-import { ReplayButton } from './replay';
+import { plural, sentence, utc } from '../../lib/format';
+import { here, href, route, useParams, withQuery } from '../../lib/router';
+import { Empty, Loaded, Notice } from '../../ui/feedback';
+import { Filters, Input, Select } from '../../ui/form';
+import { Card, Page, Stat } from '../../ui/layout';
+import { CursorPages } from '../../ui/table';
+import { Time } from '../../ui/values';
+import { BulkActions, BulkReplays, ErrorFilter } from './bulk-dead-letters';
+import { RetryAll } from './job-actions';
+import { JobTable } from './job-table';
+import { PushButton } from './push';
+import { SearchResults } from './search';
+import { Unmatched } from './unmatched';
 
-const nameColumn: Column<Job> = {
-  title: 'Job',
-  cell: ({ transactionId, partition, partitionId, offset, timerKey }) => {
-    const name = <code>{showName(transactionId ?? '–')}</code>;
-    return (
-      <>
-        {partitionId && !timerKey ? <a href={messageHref({ partitionId, offset })}>{name}</a> : name}
-        <small>{showName(partition)}</small>
-      </>
-    );
-  },
+const notes = {
+  delayed: 'pushed for later',
+  waiting: 'not yet delivered',
+  running: 'leased to workers',
+  retrying: 'to be delivered again',
+  dead: 'failed and set aside',
 };
 
-const attemptColumns: Column<Job>[] = [
-  {
-    ...nameColumn,
-    cell: (j) => (
-      <>
-        {nameColumn.cell(j)}
-        <TaskPreview of={j} />
-      </>
-    ),
-  },
-  numeric('Attempts', (j) => j.attempts),
-  {
-    title: 'Last error',
-    kind: 'wrap',
-    cell: (j) => (j.lastError ? clip(j.lastError) : <span class="muted">None reported</span>),
-  },
-];
+const storedStates = ['waiting', 'running', 'retrying', 'dead', 'completed', 'cancelled', 'replayed', 'all'];
+const stateLabel = (state: string) => ({ open: 'Unfinished or dead', all: 'All stored' })[state] ?? sentence(state);
 
-const views: Record<JobState, { note: string; columns: Column<Job>[] }> = {
-  delayed: {
-    note: 'pushed for later',
-    columns: [
-      nameColumn,
-      { title: 'Payload', cell: (j) => <Preview of={j} /> },
-      { title: 'Due', cell: (j) => <Time at={j.deliverAt} /> },
-    ],
-  },
-  waiting: {
-    note: 'not yet delivered',
-    columns: [
-      nameColumn,
-      { title: 'Payload', cell: (j) => <Preview of={j} /> },
-      { title: 'Pushed', cell: (j) => <Ago at={j.createdAt} /> },
-    ],
-  },
-  running: {
-    note: 'leased to workers',
-    columns: [...attemptColumns, { title: 'Lease ends', cell: (j) => <Time at={j.leaseExpiresAt} /> }],
-  },
-  retrying: {
-    note: 'to be delivered again',
-    columns: [
-      ...attemptColumns,
-      {
-        title: 'Next try',
-        cell: (j) => (j.suspect && !j.retryAt ? <CrashSuspect /> : <Time at={j.retryAt} absent="Due now" />),
-      },
-    ],
-  },
-  dead: {
-    note: 'failed and set aside',
-    columns: [...attemptColumns, { title: 'Failed', cell: (j) => <Ago at={j.failedAt} /> }],
-  },
+const searchFields = {
+  '': 'Everything',
+  transactionId: 'Transaction ID',
+  messageId: 'Message ID',
+  payload: 'Payload',
 };
 
-const states = Object.keys(views) as JobState[];
-
-/** Give it the group as its key, so that it never shows the counts of another. */
-export function Jobs({ queue, group }: { queue: string; group?: string }) {
-  const params = useParams();
-  const state = states.find((s) => s === params.state) ?? 'waiting';
-  const url = withQuery('/api/v1/jobs', { queue, consumerGroup: group, preview: previewBytes });
-  const [summary, setSummary] = useState<JobPage>();
-  const load = useCallback(
-    async (pageUrl: string, signal: AbortSignal) => {
-      const page = await api.get<JobPage>(pageUrl, signal);
-      setSummary(page.counts ? page : await api.get<JobPage>(withQuery(url, { limit: 1 }), signal));
-      return page;
-    },
-    [url],
+/** Serves the addresses "messages" and "dead-letters", which differ only in the state that they start with. */
+export function AllJobs() {
+  const { queue, partition, consumerGroup } = useParams();
+  return (
+    <Page
+      title="Jobs"
+      about="Browse or search the jobs of all queues and groups. Neither consumes them."
+      actions={<PushButton label="Push message" initial={{ queue, partition }} />}
+    >
+      <JobList group={consumerGroup} initialState={route.get().page === 'dead-letters' ? 'dead' : 'all'} />
+    </Page>
   );
+}
+
+/** A failing group, or else the one with the largest backlog, or with the newest dead letter. */
+async function groupBehind(queue: string, signal: AbortSignal) {
+  const [worst] = (await api.get<Group[]>('/api/v1/consumer-groups', signal))
+    .filter((g) => g.queue === queue && g.lagMessages)
+    .sort((a, b) => Number(!!b.failing) - Number(!!a.failing) || b.lagMessages - a.lagMessages);
+  if (worst) return worst.name;
+  const url = withQuery('/api/v1/dlq', { queue, limit: 1, preview: 1 });
+  return (await api.get<MessagePage<DeadLetter>>(url, signal)).messages[0]?.consumerGroup ?? undefined;
+}
+
+/** Chooses the group and the state once, so that the list does not change its subject while someone reads it. */
+export function QueueJobs({ of: { name: queue, totals, partitions } }: { of: QueueDetail }) {
+  const { group, consumerGroup = group, partition } = useParams();
+  const [initialState] = useState(totals.total && !totals.pending && !totals.deadLetter ? 'all' : 'open');
+  // The latest summary keeps the filters on screen while the next one loads.
+  const [known, setKnown] = useState<JobPage>();
+  // Until a group has polled, the server names the default group, which may never read this queue.
+  const pinned = consumerGroup ?? (known?.consumerGroups.length ? known.consumerGroup : undefined);
+  const behind = useQuery(pinned ? null : queue, undefined, groupBehind);
+  const pace = paceFor(partitions.length);
+  const url = countsUrl({ queue, consumerGroup: pinned ?? behind.data, partition });
+  const summary = useQuery<JobPage>(pinned || known || behind.at || behind.error ? url : null, pace);
+  if (summary.data && summary.data !== known) setKnown(summary.data);
+  const counts = summary.data?.counts;
+  const deadElsewhere =
+    !partition && (known?.consumerGroups.length ?? 0) > 1 && totals.deadLetter > (counts?.dead ?? Infinity);
+  return (
+    <Loaded query={{ ...summary, data: known }}>
+      {(page) => (
+        <JobList
+          group={pinned ?? page.consumerGroup}
+          initialState={initialState}
+          summary={{ ...page, counts }}
+          pace={pace}
+        >
+          {summary.data?.waitingFor?.map((wait) => (
+            <WhyWaiting key={wait.reason} wait={wait} />
+          ))}
+          {deadElsewhere && <a href={href('dead-letters', { queue })}>Other groups have dead letters.</a>}
+        </JobList>
+      )}
+    </Loaded>
+  );
+}
+
+interface ListProps {
+  group?: string;
+  initialState: string;
+  /** The queue's groups and counts. Absent on the page for all queues. */
+  summary?: JobPage;
+  pace?: number;
+  /** Remarks to show above the rows. */
+  children?: ComponentChildren;
+}
+
+function JobList({ group, initialState, summary, pace = live, children }: ListProps) {
+  const params = useParams();
+  const { q, queue, partition } = params;
+  const states = summary ? ['open', 'delayed', ...storedStates] : storedStates;
+  const state = q ? '' : (states.find((s) => s === params.state) ?? initialState);
+  const dead = state === 'dead';
+  const unfinished = !!summary && !dead && ['open', ...groupStates].includes(state);
+  // The rows and the bulk actions share this filter. It has only what the fields below show.
+  const filter: JobFilter = {
+    queue,
+    partition,
+    ...((dead || unfinished) && { consumerGroup: group }),
+    ...(dead && { signature: params.signature }),
+    ...(!unfinished && { from: utc(params.from), to: utc(params.to) }),
+  };
+  const retriable =
+    summary?.waitingFor?.some((w) => w.reason === 'hold') ||
+    (['open', 'retrying'].includes(state) && !!summary?.counts?.retrying);
   return (
     <>
-      <Counts counts={summary?.counts} current={state} />
-      {summary?.waitingFor?.map((wait) => (
-        <WhyWaiting key={wait.reason} of={summary} wait={wait} />
-      ))}
+      {summary && <Counts counts={summary.counts} current={state} />}
+      {dead && <BulkReplays queue={queue} />}
       <Card>
-        {summary && <Toolbar of={summary} state={state} />}
-        <CursorPages<JobPage> url={withQuery(url, { state })} interval={live} fetcher={load} next={(p) => p.nextCursor}>
-          {(page) => (
-            <Table<Job>
-              label={`${sentence(state)} jobs`}
-              rowId={(j) => j.deadLetterId ?? j.timerKey ?? [j.partitionId, j.offset]}
-              rows={page.jobs}
-              empty={<Empty title={`No ${state} jobs`} />}
-              columns={[...views[state].columns, actions((job) => <Actions job={job} page={page} />)]}
+        <Filters>
+          <Input name="q" label="Search" placeholder="ID, payload text or error" initial={q} />
+          {q && <Select name="in" label="Search in" options={searchFields} initial={params.in} />}
+          {!q && <Select name="state" label="State" options={labelled(states, stateLabel)} initial={state} />}
+          {!summary && <Input name="queue" label="Queue" placeholder="All" initial={queue} />}
+          {!summary && dead && <Input name="consumerGroup" label="Consumer group" placeholder="All" initial={group} />}
+          {summary && group && (
+            <Select
+              key={summary.consumerGroups.length}
+              name="consumerGroup"
+              label={filter.consumerGroup ? 'Consumer group' : 'Counts of group'}
+              options={labelled([...summary.consumerGroups, group], groupLabel)}
+              initial={group}
             />
           )}
-        </CursorPages>
+          <Input name="partition" label="Partition" placeholder="All" initial={partition} />
+          {dead && (queue ?? filter.signature) && <ErrorFilter {...filter} />}
+          {!unfinished && <Input name="from" label="From" type="datetime-local" initial={params.from} />}
+          {!unfinished && <Input name="to" label="To" type="datetime-local" initial={params.to} />}
+        </Filters>
+        {q ? (
+          <SearchResults text={q} field={params.in} filter={filter} summary={summary} />
+        ) : (
+          <CursorPages<JobRows>
+            url={withQuery('jobs', { ...filter, state })}
+            interval={unfinished || (dead && !filter.signature) ? pace : slow}
+            fetcher={fetchJobs}
+            next={(page) => page.nextCursor}
+          >
+            {({ jobs, partial }) => (
+              <>
+                {partial && (
+                  <Notice>This page ends at its size limit. Go to the next page or narrow the filters.</Notice>
+                )}
+                <JobTable
+                  jobs={jobs}
+                  group={filter.consumerGroup}
+                  summary={summary}
+                  remarks={children}
+                  empty={<NoJobs state={state} />}
+                >
+                  {dead && jobs.length > 0 && can('admin') && <BulkActions filter={filter} />}
+                  {unfinished && retriable && can('consumer') && <RetryAll filter={filter} />}
+                </JobTable>
+              </>
+            )}
+          </CursorPages>
+        )}
       </Card>
     </>
   );
 }
 
-function showCount(state: JobState, jobs?: number) {
-  if (jobs === undefined) return '–';
-  return count(jobs) + ((state === 'dead' || state === 'delayed') && jobs >= maxRowCount ? '+' : '');
-}
+const labelled = (values: string[], label: (value: string) => string) =>
+  Object.fromEntries(values.map((value) => [value, label(value)]));
 
-function WhyWaiting({ of, wait: { reason, limit, partitions, until } }: { of: JobGroup; wait: JobWait }) {
-  if (reason === 'hold')
-    return (
-      <Notice action={can('consumer') && <RetryAll of={of} />}>
-        A handler has put {plural(partitions, 'partition')} on hold. The next job can start on <Time at={until} />.
-      </Notice>
-    );
-  return (
-    <Notice action={<a href={href('queues/detail', { queue: of.queue, tab: 'options' })}>Options</a>}>
-      Jobs in {plural(partitions, 'partition')} wait for{' '}
-      {reason === 'rateLimit' ? (
-        <>
-          the rate limit of {limit}. The next one can start on <Time at={until} />.
-        </>
-      ) : (
-        `a running job to end, because the queue allows ${plural(Number(limit), 'lease')} in each partition.`
-      )}
-    </Notice>
-  );
-}
+const NoJobs = ({ state }: { state: string }) => (
+  <Unmatched>
+    <Empty title={`No ${state === 'all' ? 'stored' : stateLabel(state).toLowerCase()} jobs match these filters`}>
+      {state !== 'all' && <a href={here({ state: 'all' })}>Show all stored jobs</a>}
+    </Empty>
+  </Unmatched>
+);
 
-function Counts({ counts, current }: { counts?: JobPage['counts']; current: JobState }) {
-  return (
-    <dl class="stats">
-      {states.map((state) => (
-        <Stat
-          key={state}
-          label={sentence(state)}
-          value={showCount(state, counts?.[state])}
-          note={views[state].note}
-          link={here({ state })}
-          current={state === current}
-        />
-      ))}
-    </dl>
-  );
-}
-
-function Toolbar({ of, state }: { of: JobPage; state: JobState }) {
-  const { queue, consumerGroup, consumerGroups, counts } = of;
-  return (
-    <div class="toolbar job-toolbar">
-      <Select
-        key={consumerGroup}
-        name="group"
-        label="Consumer group"
-        options={Object.fromEntries([...consumerGroups, consumerGroup].map((name) => [name, groupLabel(name)]))}
-        initial={consumerGroup}
-        onChange={(group) => setParams({ group })}
+const Counts = ({ counts, current }: { counts: JobPage['counts']; current: string }) => (
+  <dl class="stats job-counts">
+    {Object.entries(notes).map(([state, note]) => (
+      <Stat
+        key={state}
+        label={sentence(state)}
+        value={showCount(state, counts)}
+        note={note}
+        link={here({ state: state === current ? 'open' : state, q: null })}
+        current={state === current}
       />
-      {state === 'retrying' && !!counts?.retrying && can('consumer') && <RetryAll of={of} />}
-      {state === 'dead' && (
-        <a class="button" href={href('dead-letters', { queue, consumerGroup })}>
-          Open in Dead letters
-        </a>
-      )}
-    </div>
-  );
-}
+    ))}
+  </dl>
+);
 
-function Actions({ job, page: { queue, consumerGroup, consumerGroups, unordered } }: { job: Job; page: JobPage }) {
-  if (job.deadLetterId) return <ReplayButton id={job.deadLetterId} />;
-  if (!can('consumer')) return null;
-  const target = { ...job, queue, consumerGroup };
+function WhyWaiting({ wait: { reason, limit, partitions, until } }: { wait: JobWait }) {
+  const where = plural(partitions, 'partition');
+  const causes = {
+    hold: `A handler has put ${where} on hold`,
+    rateLimit: `Jobs in ${where} wait for the rate limit of ${limit}`,
+    maxLeases: `Jobs in ${where} wait for a running job, because each may have ${plural(Number(limit), 'lease')}`,
+  };
   return (
-    <>
-      {(job.timerKey ?? job.retryAt ?? job.suspect) && <RetryNow job={target} />}
-      {(job.timerKey ?? unordered) && <CancelJob job={target} unread={!consumerGroups.length} />}
-    </>
+    <strong>
+      {causes[reason]}
+      {until && (
+        <>
+          , until <Time at={until} />
+        </>
+      )}
+      .{' '}
+    </strong>
   );
 }

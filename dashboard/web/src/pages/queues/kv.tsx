@@ -6,7 +6,7 @@ import { bytes } from '../../lib/format';
 import { indent } from '../../lib/json';
 import { showName } from '../../lib/names';
 import { href, useParams, withQuery } from '../../lib/router';
-import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -28,11 +28,12 @@ export function KeyValue() {
       }
     >
       <Card>
-    <Filters>
-      <Input name="namespace" label="Namespace" placeholder="All" initial={namespace} />
-      {namespace && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
-    </Filters>
-{namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}</Card>
+        <Filters>
+          <Input name="namespace" label="Namespace" placeholder="All" initial={namespace} />
+          {namespace && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
+        </Filters>
+        {namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}
+      </Card>
     </Page>
   );
 }
@@ -65,35 +66,35 @@ const Namespaces = () => (
 );
 
 const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
-    <CursorPages<KeyPage>
-      url={withQuery('keys', { namespace: ns, prefix })}
-      fetcher={fetchKeys}
-      param="after"
-      next={(page) => page.nextAfter}
-    >
-      {(page) => (
-        <Table<Entry>
-          label="Keys"
-          rowId={(e) => e.key}
-          rows={page.rows}
-          empty={<NoMatches />}
-          columns={[
-            { title: 'Key', cell: (e) => <code>{showName(e.key)}</code> },
-            { title: 'Version', cell: (e) => e.version },
-            { title: 'Updated', cell: (e) => <Time at={e.updatedAt} /> },
-            { title: 'Expires', cell: (e) => <Time at={e.expiresAt} absent="Never" /> },
-            actions((e) => (
-              <>
-                <Opens label="Inspect">
-                  <Inspect ns={ns} name={e.key} />
-                </Opens>
-                {can('producer') && <DeleteKey ns={ns} entry={e} />}
-              </>
-            )),
-          ]}
-        />
-      )}
-    </CursorPages>
+  <CursorPages<KeyPage>
+    url={withQuery('keys', { namespace: ns, prefix })}
+    fetcher={fetchKeys}
+    param="after"
+    next={(page) => page.nextAfter}
+  >
+    {(page) => (
+      <Table<Entry>
+        label="Keys"
+        rowId={(e) => e.key}
+        rows={page.rows}
+        empty={<NoMatches />}
+        columns={[
+          { title: 'Key', cell: (e) => <code>{showName(e.key)}</code> },
+          { title: 'Version', cell: (e) => e.version },
+          { title: 'Updated', cell: (e) => <Time at={e.updatedAt} /> },
+          { title: 'Expires', cell: (e) => <Time at={e.expiresAt} absent="Never" /> },
+          actions((e) => (
+            <>
+              <Opens label="Inspect">
+                <Inspect ns={ns} name={e.key} />
+              </Opens>
+              {can('producer') && <DeleteKey ns={ns} entry={e} />}
+            </>
+          )),
+        ]}
+      />
+    )}
+  </CursorPages>
 );
 
 function Inspect({ ns, name }: { ns: string; name: string }) {
@@ -160,13 +161,16 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
 }
 
 const DeleteKey = ({ ns, entry: { key, version } }: { ns: string; entry: Entry }) => (
-  <Opens label="Delete" kind="danger">
-    <ConfirmDialog
-      title="Delete key"
-      name={key}
-      onSubmit={() => run({ op: 'delete', ns, key, expect: version }).then(() => 'Key deleted')}
-    >
-      Deleting a marker lets its step run again. Deleting a lock releases it.
-    </ConfirmDialog>
-  </Opens>
+  <ConfirmButton
+    label="Delete"
+    title="Delete key"
+    scope="cluster"
+    target={{ Namespace: ns, Key: key }}
+    count="1 key"
+    typed={key}
+    run={() => run({ op: 'delete', ns, key, expect: version })}
+    done="Key deleted"
+  >
+    Deleting a marker lets its step run again. Deleting a lock releases it.
+  </ConfirmButton>
 );

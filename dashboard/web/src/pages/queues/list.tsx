@@ -60,12 +60,16 @@ export function Queues() {
       title="Queues"
       about="Open a queue to see its jobs, groups and options. Rates are those of the last full minute."
       actions={
-        can('admin') &&
-        query.data && (
-          <Opens label="New queue" kind="create">
-            <NewQueue existing={query.data.queues} />
-          </Opens>
-        )
+        <>
+          <a class="button" href={href('messages')}>
+            Search jobs
+          </a>
+          {can('admin') && query.data && (
+            <Opens label="New queue" kind="create">
+              <NewQueue existing={query.data.queues} />
+            </Opens>
+          )}
+        </>
       }
     >
       <Card>
@@ -90,8 +94,8 @@ export function Queues() {
                 },
                 rate('Pushed/s', 'pushPerSecond'),
                 rate('Delivered/s', 'popPerSecond'),
-                numeric('Pending', (q) => q.messages.pending),
-                numeric('In flight', (q) => q.messages.processing),
+                numeric('Backlog', (q) => q.messages.pending),
+                numeric('Running', (q) => q.messages.processing),
                 {
                   ...numeric('Dead letters', (q) => q.messages.deadLetter),
                   cell: ({ name, messages: { deadLetter } }) =>

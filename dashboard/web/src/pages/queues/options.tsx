@@ -3,10 +3,11 @@ import { invalid, toApiError } from '../../api/http';
 import type { QueueOptions } from '../../api/queues';
 import { can } from '../../api/session';
 import { amounts, type AmountKind } from '../../lib/amounts';
+import { plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { parseRateLimit } from '../../lib/parse';
 import { route } from '../../lib/router';
-import { FormDialog, openDialog } from '../../ui/dialog';
+import { Confirm, openDialog } from '../../ui/dialog';
 import { AmountInput, Checkbox, Fieldset, Form, Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { Changes } from '../../ui/table';
@@ -34,7 +35,7 @@ const sections: Record<string, Option[]> = {
   Delivery: [
     ['leaseTime', 'Lease time', seconds('Time a consumer has to acknowledge.')],
     ['delayedProcessing', 'Delivery delay', seconds('Age at which a message becomes visible.')],
-    ['windowBuffer', 'Quiet window', seconds('Delivers once a partition has had no push for this long.')],
+    ['windowBuffer', 'Collection window', seconds("Time to collect a partition's messages, counted from the oldest.")],
     ['minPopWaitTime', 'Batch wait', { kind: 'milliseconds', hint: 'Time a poll waits to fill its batch.' }],
   ],
   'Independent jobs': [
@@ -52,23 +53,31 @@ const sections: Record<string, Option[]> = {
     ],
     ['retryBackoffMaxMs', 'Longest retry backoff', { kind: 'milliseconds', hint: '0 means one day.' }],
     ['maxDeliveries', 'Maximum deliveries', { hint: 'Expired leases before a message is dead-lettered. 0 is off.' }],
-    ['deadLetterQueue', 'Keep dead letters'],
-    ['dlqAfterMaxRetries', 'Dead-letter after the last retry'],
+    ['deadLetterQueue', 'Keep dead letters', { hint: 'Otherwise a job is dropped after its last retry.' }],
   ],
-  Retention: retention,
+  'Exceptions to retention': retention,
   'Storage and discovery': [
     ['dedupWindowSeconds', 'Deduplication window', seconds('0 turns deduplication off.')],
     ['namespace', 'Namespace'],
     ['task', 'Task'],
     ['encryptionEnabled', 'Encrypt new payloads', { hint: 'Needs an encryption key on the broker.' }],
   ],
-  'Stored for Queen compatibility, not enforced': [
-    ['priority', 'Priority', { kind: 'signed' }],
-    ['retryDelay', 'Retry delay', { kind: 'milliseconds' }],
-    ['maxSize', 'Maximum size'],
-    ['ttl', 'TTL', seconds()],
+  "No effect: stored only for Queen's SDKs": [
+    ['priority', 'Priority', { kind: 'signed', hint: 'Give urgent jobs their own queue instead.' }],
+    ['retryDelay', 'Retry delay', { kind: 'milliseconds', hint: 'Only the operator can turn it on. Use the backoff.' }],
+    ['maxSize', 'Maximum size', { hint: 'The plan limits storage instead.' }],
+    ['ttl', 'TTL', seconds('Use a retention instead.')],
   ],
 };
+
+const all = Object.values(sections).flat();
+
+/** The options that are shown at first. */
+const common = {
+  'Leases and retries': ['leaseTime', 'retryLimit', 'retryBackoffMs', 'deadLetterQueue'],
+  Retention: ['retentionEnabled', 'retentionSeconds', 'completedRetentionSeconds'],
+};
+const isRare = ([name]: Option) => !Object.values(common).flat().includes(name);
 
 type Value = QueueOptions[string] | undefined;
 
@@ -93,20 +102,22 @@ function read(values: Values, name: string, current: Value): Value {
   return values.text(name) === String(current) ? current : values.number(name); // the API stores negative values too
 }
 
-export function Options({ queue, options }: { queue: string; options: QueueOptions }) {
+export function Options({ queue, options: stored }: { queue: string; options: QueueOptions }) {
+  // The server keeps dead letters if either of two options is on, so one checkbox reads and writes both.
+  const options: QueueOptions = { ...stored, deadLetterQueue: !!stored.deadLetterQueue || !!stored.dlqAfterMaxRetries };
   async function review(values: Values) {
     const page = route.get();
-    const changes = Object.values(sections)
-      .flat()
+    const changes = all
       .map(([name, label, more]) => ({ name, label, kind: more?.kind, value: read(values, name, options[name]) }))
       .filter(({ name, value }) => value !== (options[name] ?? ''));
     if (!changes.length) throw new Error('Nothing has changed.');
     async function save() {
+      const changed = Object.fromEntries(changes.map((c) => [c.name, c.value]));
       // Merging only the changes preserves what others have changed meanwhile.
       const saved = await api.post<{ options: QueueOptions; warnings?: string[] }>('/api/v1/configure', {
         queue,
         mode: 'merge',
-        options: Object.fromEntries(changes.map((c) => [c.name, c.value])),
+        options: { ...changed, dlqAfterMaxRetries: changed.deadLetterQueue },
       });
       const adjusted = changes.filter((c) => saved.options[c.name] !== c.value);
       return [
@@ -116,10 +127,18 @@ export function Options({ queue, options }: { queue: string; options: QueueOptio
       ].join('. ');
     }
     const ofRetention = changes.filter((c) => retention.some(([name]) => name === c.name));
-    const warning = ofRetention.length > 0 && (await previewRetention(queue, ofRetention));
+    const preview = ofRetention.length ? await previewRetention(queue, ofRetention) : undefined;
     if (route.get() !== page) return; // the user has left while the messages were counted
     openDialog(
-      <FormDialog title="Review changes" submit="Save options" onSubmit={save}>
+      <Confirm
+        title="Review changes"
+        submit="Save options"
+        scope="cluster"
+        target={{ Queue: queue }}
+        count={preview?.count ?? plural(changes.length, 'option')}
+        harmless={!preview}
+        onSubmit={save}
+      >
         <Changes
           of={changes.map((c) => ({
             name: c.label,
@@ -127,8 +146,8 @@ export function Options({ queue, options }: { queue: string; options: QueueOptio
             after: show(c.value, c.kind),
           }))}
         />
-        {warning}
-      </FormDialog>,
+        {preview?.warning}
+      </Confirm>,
     );
   }
   function field([name, label, { kind = 'count', hint } = {}]: Option) {
@@ -143,11 +162,21 @@ export function Options({ queue, options }: { queue: string; options: QueueOptio
     <Card>
       <Form submit="Review changes" disabled={!can('admin')} onSubmit={review}>
         <fieldset class="stack sections" disabled={!can('admin')}>
-          {Object.entries(sections).map(([legend, fields]) => (
+          {Object.entries(common).map(([legend, names]) => (
             <Fieldset key={legend} legend={legend}>
-              {fields.map(field)}
+              {all.filter(([name]) => names.includes(name)).map(field)}
             </Fieldset>
           ))}
+          <details onInvalidCapture={(e) => (e.currentTarget.open = true)}>
+            <summary>More options</summary>
+            <div class="stack sections">
+              {Object.entries(sections).map(([legend, fields]) => (
+                <Fieldset key={legend} legend={legend}>
+                  {fields.filter(isRare).map(field)}
+                </Fieldset>
+              ))}
+            </div>
+          </details>
         </fieldset>
       </Form>
     </Card>

@@ -6,13 +6,13 @@ import type { Schedule, SchedulePage } from '../../api/schedules';
 import { can, standalone } from '../../api/session';
 import { sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
-import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
 import { actions, CursorPages, Table } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
-import { PayloadView } from './messages';
+import { PayloadView } from './payload';
 import { Timers } from './timers';
 
 const tones = { pushed: 'good', retrying: 'warn', skipped: 'bad' } as const;
@@ -87,9 +87,9 @@ function LastResult({ of: { lastResult } }: { of: Schedule }) {
   );
 }
 
-function Actions({ of: { name, paused } }: { of: Schedule }) {
+function Actions({ of: { name, queue, paused } }: { of: Schedule }) {
   const url = urlOf(name);
-  const shown = <code>{showName(name)}</code>;
+  const subject = { scope: 'cluster', target: { Schedule: name, Queue: queue }, count: '1 schedule' } as const;
   return (
     <>
       <Opens label={can('admin') ? 'Edit' : 'Inspect'}>
@@ -97,21 +97,33 @@ function Actions({ of: { name, paused } }: { of: Schedule }) {
       </Opens>
       {can('admin') && (
         <>
-          <Action label="Run now" run={() => api.post(`${url}/run`)} done="Message pushed">
-            {shown} pushes its message once, now. Its ticks stay as they are.
-          </Action>
+          <ConfirmButton label="Run now" {...subject} harmless run={() => api.post(`${url}/run`)} done="Message pushed">
+            It pushes its message once, now. Its ticks stay as they are.
+          </ConfirmButton>
           {paused ? (
-            <Action label="Resume" run={() => api.post(`${url}/resume`)} done="Schedule resumed">
-              {shown} continues with its next tick.
-            </Action>
+            <ConfirmButton
+              label="Resume"
+              {...subject}
+              harmless
+              run={() => api.post(`${url}/resume`)}
+              done="Schedule resumed"
+            >
+              It continues with its next tick.
+            </ConfirmButton>
           ) : (
-            <Action label="Pause" run={() => api.post(`${url}/pause`)} done="Schedule paused">
-              The ticks of {shown} are skipped until you resume it.
-            </Action>
+            <ConfirmButton
+              label="Pause"
+              {...subject}
+              harmless
+              run={() => api.post(`${url}/pause`)}
+              done="Schedule paused"
+            >
+              Its ticks are skipped until you resume it.
+            </ConfirmButton>
           )}
-          <Action label="Delete" run={() => api.delete(url)} done="Schedule deleted">
-            {shown} will push no more messages.
-          </Action>
+          <ConfirmButton label="Delete" {...subject} run={() => api.delete(url)} done="Schedule deleted">
+            It will push no more messages.
+          </ConfirmButton>
         </>
       )}
     </>

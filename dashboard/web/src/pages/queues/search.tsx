@@ -3,18 +3,22 @@ import { SearchX } from 'lucide-preact';
 import { useEffect, useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { toApiError, type ApiError } from '../../api/http';
-import { refreshCount } from '../../api/query';
-import type { SearchMatch, SearchPage } from '../../api/queues';
+import { distinct, errorsSearched, searchErrors } from '../../api/job-list';
+import type { JobFilter, JobPage } from '../../api/jobs';
+import { useRefreshCount } from '../../api/query';
+import type { SearchPage } from '../../api/queues';
 import { count, plural } from '../../lib/format';
 import { remember, useParams, visit, withQuery } from '../../lib/router';
+import { typingDelay } from '../../lib/settled';
 import { Empty, Failure, Notice } from '../../ui/feedback';
-import { pageSize, Table, type Column } from '../../ui/table';
+import { pageSize } from '../../ui/table';
 import { Meter } from '../../ui/values';
+import { JobTable } from './job-table';
 import { Unmatched } from './unmatched';
 
 interface Search {
   /** The latest response, with the matches of all responses. */
-  page?: SearchPage;
+  page?: SearchPage & { errorsLeft?: boolean };
   /** It runs until it has this many matches. */
   wanted: number;
   error?: ApiError;
@@ -23,8 +27,27 @@ interface Search {
 /** The latest search, so that coming back from a match does not start it again, unless the match was changed. */
 let latest: { key: string; search: Search } | undefined;
 
-function useSearch(url: string) {
-  const key = `${useParams().cluster ?? ''} ${refreshCount()} ${url}`;
+interface Terms {
+  text: string;
+  field?: string;
+  filter: JobFilter;
+}
+
+async function continueSearch(
+  { text, field, filter }: Terms,
+  page: Search['page'],
+  limit: number,
+  signal: AbortSignal,
+) {
+  const url = withQuery('/api/v1/messages/search', { q: text, in: field, ...filter, cursor: page?.nextCursor, limit });
+  const next = await api.get<SearchPage>(url, signal);
+  const errors = page || field ? undefined : await searchErrors(text, filter, signal);
+  const matches = distinct([...(page?.matches ?? []), ...next.matches, ...(errors?.jobs ?? [])]);
+  return { ...next, matches, errorsLeft: errors?.partial ?? page?.errorsLeft };
+}
+
+function useSearch(key: string, initial: Terms) {
+  const [terms] = useState(initial);
   const [search, setSearch] = useState<Search>(() =>
     latest?.key === key && visit().searched ? latest.search : { wanted: pageSize },
   );
@@ -41,10 +64,10 @@ function useSearch(url: string) {
     const controller = new AbortController();
     let timer: number | undefined;
     const step = () => {
-      api.get<SearchPage>(withQuery(url, { cursor: page?.nextCursor, limit: wanted - found }), controller.signal).then(
+      continueSearch(terms, page, wanted - found, controller.signal).then(
         (next) => {
           if (controller.signal.aborted) return;
-          setSearch({ wanted, page: { ...next, matches: [...(page?.matches ?? []), ...next.matches] } });
+          setSearch({ wanted, page: next });
         },
         (failure: unknown) => {
           const error = toApiError(failure);
@@ -54,12 +77,12 @@ function useSearch(url: string) {
         },
       );
     };
-    step();
+    timer = window.setTimeout(step, typingDelay());
     return () => {
       controller.abort();
       clearTimeout(timer);
     };
-  }, [url, running, page, wanted, found]);
+  }, [terms, running, page, wanted, found]);
   const action: [label: string, next: Search] = running
     ? ['Stop', { page, wanted: 0 }]
     : complete
@@ -68,10 +91,14 @@ function useSearch(url: string) {
   return { ...search, running, complete, label: action[0], act: () => setSearch(action[1]) };
 }
 
-/** Give it the URL as its key, so that another search starts afresh. */
-export function SearchResults({ url, columns }: { url: string; columns: Column<SearchMatch>[] }) {
-  const { page, error, running, complete, label, act } = useSearch(url);
-  const { in: field } = useParams();
+/** Searches all states and groups. It starts afresh when the terms change, and after an action. */
+export function SearchResults({ summary, ...terms }: Terms & { summary?: JobPage }) {
+  const id = JSON.stringify([useParams().cluster, useRefreshCount(), terms]);
+  return <Results key={id} id={id} terms={terms} summary={summary} />;
+}
+
+function Results({ id, terms, summary }: { id: string; terms: Terms; summary?: JobPage }) {
+  const { page, error, running, complete, label, act } = useSearch(id, terms);
   const state = running ? 'Searching' : complete ? 'Search complete' : 'Search stopped';
   return (
     <>
@@ -92,21 +119,20 @@ export function SearchResults({ url, columns }: { url: string; columns: Column<S
         </button>
       </div>
       {error && <Failure error={error} />}
-      {page && !page.payloadsSearched && !field && (
-        <Notice>Only IDs are compared, because your role cannot read payloads.</Notice>
+      {page && !page.payloadsSearched && !terms.field && (
+        <Notice>Only IDs and errors are compared, because your role cannot read payloads.</Notice>
       )}
       {!!page?.unreadable && (
         <Notice tone="warn">Skipped {plural(page.unreadable, 'message')} that cannot be decoded or decrypted.</Notice>
       )}
-      <Table
-        label="Matches"
-        rowId={(m) => m.id}
-        rows={page?.matches ?? []}
-        columns={columns}
+      <JobTable
+        jobs={page?.matches ?? []}
+        summary={summary}
+        remarks={page?.errorsLeft && `Errors were compared for only ${errorsSearched} jobs of each state.`}
         empty={
           complete ? (
             <Unmatched>
-              <Empty icon={SearchX} title="No message found">
+              <Empty icon={SearchX} title="No job found">
                 Ephemeral queues and messages that retention has removed are not searched.
               </Empty>
             </Unmatched>

@@ -8,7 +8,7 @@ import { can, standalone } from '../../api/session';
 import { bytes, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { route } from '../../lib/router';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, FormDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
@@ -57,9 +57,9 @@ function SetRetention({ queue }: { queue: string }) {
     if (route.get() !== page) return 'Retention was not changed';
     const save = () => api.post('/api/v1/configure', { queue, mode: 'merge', options }).then(() => 'Retention saved');
     return (
-      <FormDialog title={`Review retention of ${showName(queue)}`} submit="Save retention" onSubmit={save}>
-        {preview}
-      </FormDialog>
+      <Confirm title="Save retention" scope="cluster" target={{ Queue: queue }} count={preview.count} onSubmit={save}>
+        {preview.warning}
+      </Confirm>
     );
   }
   return (

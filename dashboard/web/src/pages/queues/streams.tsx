@@ -2,10 +2,10 @@ import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { live, slow, useQuery } from '../../api/query';
 import { can } from '../../api/session';
-import { bytes, count } from '../../lib/format';
+import { bytes, count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { here, href, navigate, useParams, withQuery } from '../../lib/router';
-import { ConfirmDialog, Opens } from '../../ui/dialog';
+import { Confirm, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Card, Facts, Page } from '../../ui/layout';
 import { CursorPages, numeric, pageSize, SearchTable, Table } from '../../ui/table';
@@ -95,17 +95,26 @@ export function StreamDetail() {
     navigate(href('streams'));
     return 'Query deleted';
   }
-  const deletion = (
+  const queries = useQueries(name);
+  const found = queries.data?.find((q) => q.name === name);
+  const deletion = found && (
     <Opens label="Delete" kind="danger">
-      <ConfirmDialog title="Delete query" name={name} onSubmit={remove}>
-        This deletes the query and all its state. Its runners fail until they restart. Its consumer group stays.
-      </ConfirmDialog>
+      <Confirm
+        title="Delete query"
+        scope="cluster"
+        target={{ Query: name }}
+        count={plural(found.state_keys, 'state key')}
+        typed={name}
+        onSubmit={remove}
+      >
+        <p>This deletes the query and all its state. Its runners fail until they restart. Its consumer group stays.</p>
+      </Confirm>
     </Opens>
   );
   return (
     <Page title={name} parent={['Streams', 'streams']} actions={can('admin') && deletion}>
-      <Loaded query={useQueries(name)}>
-        {([query]) => (query?.name === name ? <Details query={query} /> : <Empty title="This query does not exist" />)}
+      <Loaded query={queries}>
+        {() => (found ? <Details query={found} /> : <Empty title="This query does not exist" />)}
       </Loaded>
     </Page>
   );

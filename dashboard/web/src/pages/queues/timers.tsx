@@ -8,13 +8,13 @@ import { can } from '../../api/session';
 import { count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, setParams, useParams, withQuery } from '../../lib/router';
-import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts } from '../../ui/layout';
 import { actions, CursorPages, numeric, SearchTable, Table } from '../../ui/table';
 import { Time } from '../../ui/values';
-import { PayloadView } from './messages';
+import { PayloadView } from './payload';
 import { HeadersField, readHeaders } from './push';
 import { Unmatched } from './unmatched';
 
@@ -54,7 +54,6 @@ function TimerQueues() {
           label="Queues with timers"
           rowId={(q) => q.queue}
           rows={queues}
-          text={(q) => q.queue}
           empty={
             <Empty icon={AlarmClock} title="No pending timers" guide="/docs/guides/timers">
               A timer is listed until it fires or is cancelled.
@@ -93,7 +92,8 @@ export function Timers() {
         <Input name="queue" label="Queue" placeholder="All" initial={queue} />
         {queue && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
       </Filters>
-{queue ? <Pending key={queue} queue={queue} prefix={prefix} /> : <TimerQueues />}</Card>
+      {queue ? <Pending key={queue} queue={queue} prefix={prefix} /> : <TimerQueues />}
+    </Card>
   );
 }
 
@@ -139,9 +139,17 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
                     <Inspect timer={t} />
                   </Opens>
                   {can('producer') && (
-                    <Action label="Cancel timer" run={() => cancel(t)} done="Timer cancelled">
-                      The message of <code>{showName(t.timerKey)}</code> will not be pushed.
-                    </Action>
+                    <ConfirmButton
+                      label="Cancel timer"
+                      dismiss="Keep timer"
+                      scope="cluster"
+                      target={{ Queue: queue, Timer: t.timerKey }}
+                      count="1 timer"
+                      run={() => cancel(t)}
+                      done="Timer cancelled"
+                    >
+                      Its message will not be pushed.
+                    </ConfirmButton>
                   )}
                 </>
               )),

@@ -1,20 +1,28 @@
 // Operating a group's workers: pausing them, and scraping their backlog.
 import { api } from '../../api/client';
-import type { Group } from '../../api/queues';
+import { groupName, type Group } from '../../api/queues';
 import { standalone } from '../../api/session';
-import { Action, Dialog, Opens } from '../../ui/dialog';
+import { plural } from '../../lib/format';
+import { ConfirmButton, Dialog, Opens } from '../../ui/dialog';
 import { Code } from '../../ui/values';
 
 /** `url` is that of the group on its queue. */
 export function PauseOrResume({ url, group }: { url: string; group: Group }) {
+  const target = { Queue: group.queue, 'Consumer group': groupName(group.name) };
+  const subject = {
+    scope: 'cluster',
+    target,
+    count: `A backlog of ${plural(group.lagMessages, 'job')}`,
+    harmless: true,
+  } as const;
   return group.pausedAt ? (
-    <Action label="Resume" run={() => api.post(`${url}/resume`, {})} done="Group resumed">
+    <ConfirmButton label="Resume" {...subject} run={() => api.post(`${url}/resume`, {})} done="Group resumed">
       The group's consumers receive this queue's messages again.
-    </Action>
+    </ConfirmButton>
   ) : (
-    <Action label="Pause" run={() => api.post(`${url}/pause`, {})} done="Group paused">
+    <ConfirmButton label="Pause" {...subject} run={() => api.post(`${url}/pause`, {})} done="Group paused">
       The group receives no more messages from this queue, and can finish those it holds. Pushes and retention continue.
-    </Action>
+    </ConfirmButton>
   );
 }
 
@@ -32,7 +40,7 @@ export function ScrapeHelp() {
     <Opens label="Prometheus">
       <Dialog title="Scrape with Prometheus" wide>
         <p>
-          Prometheus can collect each group's backlog, oldest message and dead letters.
+          Prometheus can collect each group's backlog, backlog age and dead letters.
           {!standalone && ' Save an API key with the read scope as queengate.key.'}
         </p>
         <Code label="Scrape configuration" text={scrapeConfig} />

@@ -1,0 +1,196 @@
+// Actions on all dead letters that match the list's filter. The API calls a bulk replay a redrive.
+import { useState } from 'preact/hooks';
+import { api } from '../../api/client';
+import { path, toApiError } from '../../api/http';
+import { listJobs } from '../../api/job-list';
+import type { JobFilter } from '../../api/jobs';
+import { live, slow, useQuery } from '../../api/query';
+import type { ErrorSignature, Redrive } from '../../api/queues';
+import { can } from '../../api/session';
+import { clip, count, plural } from '../../lib/format';
+import { showName } from '../../lib/names';
+import { href, withQuery } from '../../lib/router';
+import { noteTyping } from '../../lib/settled';
+import { Confirm, ConfirmButton, Opens } from '../../ui/dialog';
+import { Loaded } from '../../ui/feedback';
+import { AmountInput, Input, Select, Values } from '../../ui/form';
+import { Card } from '../../ui/layout';
+import { actions, numeric, Table } from '../../ui/table';
+import { Meter, Status, Time } from '../../ui/values';
+import { DestinationFields, readDestination } from './dead-letters';
+import { nameFilter } from './job-actions';
+
+const url = '/api/v1/dlq/redrive';
+const recentShown = 3;
+
+/** Offers the queue's kinds of error, the most common first. */
+export function ErrorFilter({ queue, signature = '' }: JobFilter) {
+  const query = useQuery<{ signatures: ErrorSignature[] }>(
+    queue ? withQuery('/api/v1/analytics/dlq-signatures', { queue }) : null,
+    slow,
+  );
+  const kinds = (query.data?.signatures ?? []).map(
+    (s) => [s.signature, `${clip(s.signature)} (${count(s.count)} in the queue)`] as const,
+  );
+  const options = new Map([['', 'Any'], ...kinds.filter(([text]) => text)]);
+  if (!options.has(signature)) options.set(signature, clip(signature));
+  return <Select name="signature" label="Error" options={Object.fromEntries(options)} initial={signature} />;
+}
+
+/** The instant just after the newest match. Acting only up to it spares the jobs that die while a dialog is open. */
+async function endOf(filter: JobFilter) {
+  const failedAt = (await listJobs({ ...filter, state: 'dead', limit: 1 })).jobs[0]?.failedAt;
+  return failedAt ? new Date(Date.parse(failedAt) + 1).toISOString() : undefined;
+}
+
+type Selection = JobFilter & { error?: string; limit?: number };
+
+/** Counts a Selection, given as JSON, with a dry run. It returns the request that replays exactly those dead letters. */
+async function countMatches(selection: string) {
+  const { error, limit, ...shown } = JSON.parse(selection) as Selection;
+  const { queue, consumerGroup, ...filter } = { ...shown, error, to: await endOf(shown) };
+  const request = { queue, consumerGroup, filter, limit };
+  const matched = filter.to ? (await api.post<Redrive>(url, { ...request, dryRun: true })).progress.matched : 0;
+  return { request, matched };
+}
+
+function useMatches(selection: Selection) {
+  const { data, error } = useQuery(JSON.stringify(selection), undefined, countMatches);
+  const target = { ...nameFilter(selection), 'Error contains': selection.error };
+  const count = { error, data: data && plural(data.matched, 'dead letter') };
+  return [data?.request, { target, count, disabled: !data?.matched }] as const;
+}
+
+export const BulkActions = ({ filter }: { filter: JobFilter }) =>
+  filter.queue ? (
+    <>
+      <Opens label="Replay all">
+        <ReplayAll filter={filter} />
+      </Opens>
+      <Opens label="Delete all" kind="danger">
+        <DeleteAll filter={filter} />
+      </Opens>
+    </>
+  ) : (
+    <a href={href('queues', { sort: 'Dead letters', order: 'desc' })}>Choose a queue to replay or delete all</a>
+  );
+
+function ReplayAll({ filter }: { filter: JobFilter }) {
+  const [narrower, setNarrower] = useState<Selection>();
+  const [request, matches] = useMatches({ ...filter, ...narrower });
+  function recount({ target }: Event) {
+    const values = new Values((target as HTMLInputElement).form as HTMLFormElement);
+    noteTyping();
+    try {
+      setNarrower({ error: values.optional('error'), limit: values.number('limit') });
+    } catch {
+      // The field explains an invalid limit, and `start` refuses it.
+    }
+  }
+  async function start(values: Values) {
+    const options = {
+      destination: readDestination(values),
+      rate: values.number('rate'),
+      limit: values.number('limit'),
+    };
+    await api.post(url, { ...request, ...options });
+    return 'Replay started';
+  }
+  return (
+    <Confirm title="Replay all" scope="cluster" {...matches} harmless onSubmit={start}>
+      <p>Every consumer group of the queue receives their copies. You can stop the replay, but not undo it.</p>
+      <div class="fields" onInput={recount}>
+        {!filter.signature && <Input name="error" label="Error contains" placeholder="Anything" />}
+        <AmountInput name="limit" label="At most" kind="count" min={1} placeholder="All" />
+        <AmountInput name="rate" label="Messages per second" kind="count" min={1} placeholder="Default" />
+      </div>
+      <DestinationFields />
+    </Confirm>
+  );
+}
+
+function DeleteAll({ filter }: { filter: JobFilter }) {
+  const [request, matches] = useMatches(filter);
+  const purge = (end: object) =>
+    api.delete<{ deleted: number; more: boolean }>(withQuery('/api/v1/dlq', { ...filter, ...end }));
+  async function remove() {
+    const before = request?.filter.to;
+    const { deleted, more } = await purge({ before }).catch(async (error: unknown) => {
+      // A broker of 0.7.0 refuses `before`. Its `to` includes a whole minute, which is safe only if no job has died since.
+      if (toApiError(error).status !== 400) throw error;
+      if ((await endOf(filter)) !== before) throw new Error('The dead letters have changed. Check the new count.');
+      return purge({ to: before });
+    });
+    if (more) throw new Error(`${plural(deleted, 'dead letter')} deleted, and more remain. Delete again to continue.`);
+    return `${plural(deleted, 'dead letter')} deleted`;
+  }
+  return (
+    <Confirm title="Delete all" scope="cluster" {...matches} typed={filter.queue} onSubmit={remove}>
+      <p>This permanently deletes these dead letters, on all pages of the list.</p>
+    </Confirm>
+  );
+}
+
+export function BulkReplays({ queue }: { queue?: string }) {
+  const query = useQuery<{ redrives: Redrive[] }>(withQuery(url, { queue }), live);
+  if (!query.error && !query.data?.redrives.length) return null;
+  return (
+    <Card title="Recent bulk replays">
+      <Loaded query={query}>
+        {({ redrives }) => (
+          <Table<Redrive>
+            label="Bulk replays"
+            rowId={(r) => r.id}
+            rows={redrives.filter((r, i) => i < recentShown || r.state === 'running')}
+            columns={[
+              { title: 'Queue', cell: (r) => showName(r.queue) },
+              {
+                title: 'State',
+                kind: 'wrap',
+                cell: (r) => (
+                  <>
+                    <Status of={r.state} />
+                    <small>{r.errorMessage}</small>
+                  </>
+                ),
+              },
+              {
+                title: 'Progress',
+                cell: ({ progress: p }) => (
+                  <>
+                    <Meter
+                      label="Progress"
+                      share={p.matched ? (p.moved + p.duplicate + p.failed + p.gone) / p.matched : 1}
+                    />
+                    <small>
+                      {count(p.moved)} of {count(p.matched)} replayed
+                    </small>
+                  </>
+                ),
+              },
+              numeric('Failed', (r) => r.progress.failed),
+              { title: 'Started', cell: (r) => <Time at={r.createdAt} /> },
+              actions(
+                (r) =>
+                  can('admin') &&
+                  r.state === 'running' && (
+                    <ConfirmButton
+                      label="Stop replay"
+                      scope="cluster"
+                      target={{ Queue: r.queue }}
+                      count={plural(r.progress.matched - r.progress.moved, 'dead letter')}
+                      harmless
+                      run={() => api.delete(url + path`/${r.id}`)}
+                      done="Replay stopped"
+                    >
+                      Those already replayed stay in the queue. The rest remain dead letters.
+                    </ConfirmButton>
+                  ),
+              ),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}

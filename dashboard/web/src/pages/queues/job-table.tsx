@@ -1,0 +1,167 @@
+// The rows of the list of jobs, whichever route or search they come from.
+import type { ComponentChildren, RenderableProps } from 'preact';
+import { useState } from 'preact/hooks';
+import { jobId } from '../../api/job-list';
+import type { JobPage } from '../../api/jobs';
+import { groupLabel, type Job } from '../../api/queues';
+import { can } from '../../api/session';
+import { count, plural } from '../../lib/format';
+import { showName } from '../../lib/names';
+import { here } from '../../lib/router';
+import { Opens } from '../../ui/dialog';
+import { actions, Table } from '../../ui/table';
+import { Status, Time } from '../../ui/values';
+import { DeleteButton, Inspect, ReplayButton } from './dead-letters';
+import { CopyLink, messageHref } from './delivery';
+import { CancelJob, RetryNow } from './job-actions';
+import { Preview } from './payload';
+
+interface Props {
+  jobs: Job[];
+  /** Set if all jobs are of this group. */
+  group?: string;
+  /** Set on the page of one queue. */
+  summary?: JobPage;
+  remarks?: ComponentChildren;
+  empty: ComponentChildren;
+}
+
+/** Its children are the actions on the whole list. Their bar is always there, so that it never pushes the rows down. */
+export function JobTable({ jobs, group, summary, remarks, empty, children }: RenderableProps<Props>) {
+  const [ids, setIds] = useState<string[]>([]);
+  const selectable = jobs.filter((j) => j.deadLetterId && can('admin'));
+  const selected = selectable.filter((j) => ids.includes(jobId(j)));
+  const toggle = (id: string) => setIds(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id]);
+  return (
+    <>
+      <div class="toolbar selection">
+        <p class="muted">
+          {group ? `Jobs of ${groupLabel(group)}.` : 'Jobs of all groups.'} {remarks}
+        </p>
+        {selectable.length > 0 && (
+          <label class="selectable">
+            <input
+              type="checkbox"
+              checked={selected.length === selectable.length}
+              indeterminate={selected.length > 0 && selected.length < selectable.length}
+              onChange={(e) => setIds(e.currentTarget.checked ? selectable.map(jobId) : [])}
+            />
+            {selected.length ? `${count(selected.length)} selected` : 'Select dead jobs on this page'}
+          </label>
+        )}
+        {selected.length ? (
+          <>
+            <ReplayButton label="Replay selected" jobs={selected} />
+            <DeleteButton label="Delete selected" jobs={selected} />
+          </>
+        ) : (
+          children
+        )}
+      </div>
+      <div class="job-table">
+        <Table<Job>
+          label="Jobs"
+          rowId={(j) => [jobId(j), j.consumerGroup]}
+          rows={jobs}
+          empty={empty}
+          columns={[
+            {
+              title: 'Job',
+              cell: (j) => (
+                <div class="selectable">
+                  {j.deadLetterId && can('admin') && (
+                    <input
+                      type="checkbox"
+                      aria-label={`Select ${j.transactionId ?? j.deadLetterId}`}
+                      checked={selected.includes(j)}
+                      onChange={() => toggle(jobId(j))}
+                    />
+                  )}
+                  <Name of={j} withQueue={!summary} withGroup={!group} />
+                </div>
+              ),
+            },
+            { title: 'State', cell: (j) => <State of={j} /> },
+            { title: 'Payload', cell: (j) => <Preview of={j} /> },
+            {
+              title: 'Last error',
+              cell: (j) =>
+                j.lastError && (
+                  <span class="two-lines" title={j.lastError}>
+                    {j.lastError}
+                  </span>
+                ),
+            },
+            actions((j) => <Actions job={j} summary={summary} />),
+          ]}
+        />
+      </div>
+    </>
+  );
+}
+
+function Name({ of: j, withQueue, withGroup }: { of: Job; withQueue: boolean; withGroup: boolean }) {
+  const name = <code>{showName(j.transactionId || '–')}</code>;
+  return (
+    <div>
+      {j.timerKey ? name : <a href={messageHref(j)}>{name}</a>}
+      <small>
+        {withQueue && (
+          <>
+            <a href={here({ queue: j.queue })}>{showName(j.queue)}</a> /{' '}
+          </>
+        )}
+        {showName(j.partition)}
+        {withGroup && j.consumerGroup && ` for ${groupLabel(j.consumerGroup)}`}
+      </small>
+    </div>
+  );
+}
+
+const State = ({ of: j }: { of: Job }) => (
+  <>
+    <Status of={j.state} /> {!!j.attempts && <span class="muted">{plural(j.attempts, 'attempt')}</span>}
+    <small>{timing(j)}</small>
+  </>
+);
+
+function timing(j: Job) {
+  if (j.replay?.copy) return <CopyLink of={j} />;
+  if (j.state === 'retrying' && !j.retryAt) return j.suspect ? 'Crash suspect' : 'Due now';
+  const times = {
+    Due: j.deliverAt ?? j.retryAt,
+    Failed: j.failedAt,
+    'Lease ends': j.leaseExpiresAt,
+    Pushed: j.createdAt,
+  };
+  const [label, at] = Object.entries(times).find(([, at]) => at) ?? [];
+  return (
+    <>
+      {label} <Time at={at} />
+    </>
+  );
+}
+
+function Actions({ job, summary }: { job: Job; summary?: JobPage }) {
+  if (job.deadLetterId)
+    return (
+      <>
+        <Opens label="Inspect">
+          <Inspect job={job} />
+        </Opens>
+        <ReplayButton jobs={[job]} />
+      </>
+    );
+  if (!can('consumer')) return null;
+  // In a list of all groups, a waiting job names none. It is cancelled on its own page, unless the queue has only one.
+  const consumerGroup = job.consumerGroup ?? (summary?.consumerGroups.length === 1 ? summary.consumerGroups[0] : null);
+  const cancellable = summary?.unordered && consumerGroup && ['waiting', 'running', 'retrying'].includes(job.state);
+  return (
+    <>
+      {(job.timerKey ?? job.retryAt ?? job.suspect) && <RetryNow job={job} />}
+      {(job.timerKey ?? cancellable) && (
+        <CancelJob job={{ ...job, consumerGroup }} unread={summary?.consumerGroups.length === 0} />
+      )}
+    </>
+  );
+}

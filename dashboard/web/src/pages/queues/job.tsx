@@ -1,0 +1,169 @@
+// The page of one message, with its job in each consumer group.
+import { path } from '../../api/http';
+import { live, useQuery } from '../../api/query';
+import { groupLabel, type Message, type QueueDetail, type TraceEvent } from '../../api/queues';
+import { can, standalone } from '../../api/session';
+import { count } from '../../lib/format';
+import { showName } from '../../lib/names';
+import { href, useParams, visit } from '../../lib/router';
+import { Opens } from '../../ui/dialog';
+import { Empty, Loaded, Notice } from '../../ui/feedback';
+import { Card, Facts, Page } from '../../ui/layout';
+import { actions, Table } from '../../ui/table';
+import { Status, Time } from '../../ui/values';
+import { ReplayButton } from './dead-letters';
+import { CopyLink, groupHref, LastError, NextAttempt } from './delivery';
+import { CancelJob, DeadLetterMessage, RetryNow } from './job-actions';
+import { QueueLink } from './list';
+import { PayloadView, whyHidden } from './payload';
+import { PushButton } from './push';
+import { Timeline } from './traces';
+
+/** Reloading a message downloads its payload again. */
+const maxPolledBytes = 64 * 1024;
+
+/** The address has either an offset or, in links from traces, a transaction ID. */
+export function JobDetail() {
+  const { partition = '', offset, id = '' } = useParams();
+  const query = useQuery<Message>(
+    offset ? path`/api/v1/partitions/${partition}/messages/${offset}` : path`/api/v1/messages/${partition}/${id}`,
+    (m) => (m && (m.data?.length ?? 0) < maxPolledBytes ? live : 0),
+  );
+  const gone = query.error?.status === 404;
+  const message = query.data;
+  const transactionId = message?.transactionId ?? id;
+  const traces = useQuery<{ traces: TraceEvent[] }>(
+    transactionId ? path`/api/v1/traces/${partition}/${transactionId}` : null,
+  );
+  const list = ['messages', 'dead-letters'].find((page) => visit().from === href(page));
+  return (
+    <Page
+      title="Job"
+      parent={message && !list ? ['Jobs', 'queues/detail', { queue: message.queue }] : ['Jobs', list ?? 'messages']}
+      actions={
+        message &&
+        !gone && (
+          <>
+            {can('admin') && message.status === 'pending' && !message.consumerGroups?.length && (
+              <Opens label="Move to dead letters">
+                <DeadLetterMessage message={message} />
+              </Opens>
+            )}
+            {message.deadLetterId && <ReplayButton jobs={[message]} />}
+            {!whyHidden(message) && <PushButton label="Push a copy" initial={message} />}
+          </>
+        )
+      }
+    >
+      {gone ? (
+        <Gone transactionId={transactionId} />
+      ) : (
+        <Loaded query={query}>
+          {(m) => (
+            <>
+              {m.errorMessage && (
+                <Notice tone="warn">
+                  Dead-lettered
+                  {m.retryCount > 0 && ` after ${m.retryCount} ${m.retryCount === 1 ? 'retry' : 'retries'}`}:{' '}
+                  {m.errorMessage}
+                </Notice>
+              )}
+              {m.replay && (
+                <Notice>
+                  Replayed on <Time at={m.replay.replayedAt} />. <CopyLink of={m} />
+                  {m.lastError && <small class="error-text">It had failed with: {m.lastError}</small>}
+                </Notice>
+              )}
+              <Card>
+                <Facts
+                  of={{
+                    State: <Status of={m.state} />,
+                    Queue: <QueueLink queue={m.queue} />,
+                    Partition: showName(m.partition),
+                    Offset: m.offset,
+                    'Transaction ID': <code>{showName(transactionId)}</code>,
+                    'Message ID': <code>{m.id}</code>,
+                    Pushed: <Time at={m.createdAt} />,
+                    Producer: m.producerSub && <Producer subject={m.producerSub} />,
+                  }}
+                />
+              </Card>
+              <Deliveries of={m} />
+              <Card title="Payload">
+                <PayloadView of={m} />
+              </Card>
+            </>
+          )}
+        </Loaded>
+      )}
+      {transactionId && (
+        <Card title="Trace events">
+          <Loaded query={traces}>{(list) => <Timeline events={list.traces} />}</Loaded>
+        </Card>
+      )}
+    </Page>
+  );
+}
+
+/** A dead letter outlives its message's retention, so replaying it can remove the last trace of the original. */
+function Gone({ transactionId }: { transactionId: string }) {
+  return (
+    <Card>
+      <Empty title="Job not found">
+        Retention may have removed it. If it was replayed,{' '}
+        <a href={href('messages', { q: transactionId, in: 'transactionId' })}>search for its ID</a> to find the copy.
+      </Empty>
+    </Card>
+  );
+}
+
+/** A token's subject has its issuer's name and a colon. Keys and users are stored by their ids. */
+function Producer({ subject }: { subject: string }) {
+  const named = standalone || subject.includes(':');
+  const { data } = useQuery<{ kind: string; name: string }>(named ? null : path`/api/console/producers/${subject}`);
+  if (!data) return <>{subject}</>;
+  return (
+    <>
+      {showName(data.name)}
+      {data.kind === 'api_key' && <span class="muted"> (API key {subject})</span>}
+    </>
+  );
+}
+
+function Deliveries({ of: message }: { of: Message }) {
+  const queue = useQuery<QueueDetail>(can('consumer') ? path`/api/v1/resources/queues/${message.queue}?limit=1` : null);
+  const cancellable = queue.data?.options['unordered'] === true;
+  return (
+    <Card title="Consumer groups">
+      <Table<NonNullable<Message['consumerGroups']>[number]>
+        label="Consumer groups"
+        rowId={(g) => g.name}
+        rows={message.consumerGroups ?? []}
+        empty={<Notice>No group has polled this partition yet.</Notice>}
+        columns={[
+          { title: 'Group', cell: (g) => <a href={groupHref(g.name, message.queue)}>{groupLabel(g.name)}</a> },
+          { title: 'Attempts', kind: 'numeric', cell: (g) => (g.consumed ? '–' : count(g.deliveries)) },
+          { title: 'Last error', kind: 'wrap', cell: (g) => <LastError of={g} /> },
+          {
+            title: 'Next attempt',
+            cell: (g) => (g.consumed ? 'None: the group has passed it' : <NextAttempt of={g} />),
+          },
+          actions((g) => {
+            const job = { ...message, consumerGroup: g.name };
+            return (
+              <>
+                {can('consumer') && (g.retryAt ?? g.suspect) && <RetryNow job={job} />}
+                {can('admin') && g.next && (
+                  <Opens label="Move to dead letters">
+                    <DeadLetterMessage message={message} group={g} />
+                  </Opens>
+                )}
+                {cancellable && !g.consumed && <CancelJob job={job} />}
+              </>
+            );
+          }),
+        ]}
+      />
+    </Card>
+  );
+}
