@@ -407,6 +407,31 @@ func TestPurge(t *testing.T) {
 	}
 }
 
+func TestAPurgeEndsAtTheEarlierOfBeforeAndTo(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.bulk("q", "p", 10)
+	w.sql(`UPDATE queen.log_dlq
+SET failed_at = '2020-01-01T10:00:00Z'::timestamptz + (offset_ - (SELECT min(offset_) FROM queen.log_dlq)) * interval '1 ms'`)
+	for _, invalid := range []string{"", "soon", "0001-01-01T00:00:00Z"} {
+		w.do("DELETE", "/api/v1/dlq?queue=q&before="+invalid, "").want(t, 400)
+	}
+	for _, c := range []struct {
+		query string
+		left  int
+	}{
+		{"before=2020-01-01T10:00:00.003Z", 7},
+		{"before=2020-01-01T10:00:00.003Z", 7}, // a repeat deletes no more
+		{"before=2020-01-01T10:00:00.005Z&to=2020-01-01T10:00:00Z", 5},
+		{"before=2021-01-01T00:00:00Z&to=2020-01-01T09:59:00Z", 5},
+	} {
+		w.do("DELETE", "/api/v1/dlq?queue=q&"+c.query, "").want(t, 200)
+		if left := w.letters("queue=q").Total; left != c.left {
+			t.Errorf("%s: %d left, want %d", c.query, left, c.left)
+		}
+	}
+}
+
 // A purge with the filters of a listing deletes exactly the listed dead letters.
 func TestAPurgeDeletesWhatTheSameListingShows(t *testing.T) {
 	t.Parallel()

@@ -127,6 +127,7 @@ func TestJobsInEveryState(t *testing.T) {
 			w.sql("UPDATE queen.log_consumers SET lease_expires_at = now() WHERE worker_id IS NOT NULL")
 			w.makeSpansDue()
 			w.wantJobs("/jobs?queue=q&state=retrying", "b-0 c-0")
+			w.wantInBody("/jobs?queue=q&state=retrying&counts=false", `"counts":null`, `"b-0"`, `"c-0"`)
 			w.wantInBody("/consumer-groups", `"retrying":2,"failing":true,"lastError":null`)
 
 			w.pop("q?consumerGroup=late&subscriptionMode=new")

@@ -99,7 +99,7 @@ var diagnosisRoutes = []routeSpec{
 		query: []queryParam{{name: "queue", kind: "string"}, {name: "consumerGroup", kind: "string"}, {name: "limit", kind: "integer", def: 100, clamp: 1000}},
 	},
 	{
-		Route: Route{"GET", "/api/v1/analytics/backlog", OpBacklogHistory, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "pending messages over time"},
+		Route: Route{"GET", "/api/v1/analytics/backlog", OpBacklogHistory, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "the backlog over time"},
 		flow:  FlowRead, id: "backlogHistory", tag: "analytics", query: ofTime, responses: returns("BacklogHistory"),
 	},
 	{

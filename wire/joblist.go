@@ -82,6 +82,7 @@ var jobListRoutes = []routeSpec{{
 		{name: "partition", kind: "string"},
 		{name: "limit", kind: "integer", def: 100, clamp: 1000},
 		{name: "cursor", kind: "string"},
+		{name: "counts", kind: "boolean", def: true},
 		previewParam,
 	},
 }}

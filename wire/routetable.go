@@ -310,6 +310,7 @@ var queueRoutes = []routeSpec{
 			{name: "consumerGroup", kind: "string"},
 			{name: "partition", kind: "string"},
 			{name: "signature", kind: "string"},
+			{name: "before", kind: "time"},
 			{name: "limit", kind: "integer", most: MaxRedriveLimit},
 		}, fromTo...),
 	},
@@ -318,16 +319,16 @@ var queueRoutes = []routeSpec{
 		flow:  FlowMixed, id: "redrive", tag: "dead letters", body: "RedriveRequest", responses: []response{{202, "started", "Redrive"}, {200, "result of a dry run", "Redrive"}},
 	},
 	{
-		Route: Route{"GET", "/api/v1/dlq/redrive", OpListRedrives, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "list redrives"},
+		Route: Route{"GET", "/api/v1/dlq/redrive", OpListRedrives, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "list bulk replays"},
 		flow:  FlowRead, id: "listRedrives", tag: "dead letters", responses: returns("RedriveList"),
 		query: []queryParam{{name: "queue", kind: "string"}, {name: "state", kind: "running|done|cancelled|failed"}, {name: "limit", kind: "integer", def: 100, clamp: 1000}},
 	},
 	{
-		Route: Route{"GET", "/api/v1/dlq/redrive/:id", OpRedriveStatus, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "progress of a redrive"},
+		Route: Route{"GET", "/api/v1/dlq/redrive/:id", OpRedriveStatus, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "progress of a bulk replay"},
 		flow:  FlowRead, id: "redriveStatus", tag: "dead letters", responses: returns("Redrive"),
 	},
 	{
-		Route: Route{"DELETE", "/api/v1/dlq/redrive/:id", OpCancelRedrive, ClassQueueAdmin, CostRequest, AccessReadWrite, true, ByTenant, "cancel a redrive"},
+		Route: Route{"DELETE", "/api/v1/dlq/redrive/:id", OpCancelRedrive, ClassQueueAdmin, CostRequest, AccessReadWrite, true, ByTenant, "cancel a bulk replay"},
 		flow:  FlowRemove, id: "cancelRedrive", tag: "dead letters", responses: returns("Redrive"),
 	},
 	{

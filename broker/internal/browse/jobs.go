@@ -49,21 +49,22 @@ type jobSummary struct {
 	deleted bool // only dead letters are left of the group
 }
 
-// listJobs returns a page of one group's jobs in one state. The first page also counts the jobs in each state.
+// listJobs returns a page of one group's jobs in one state. By default, the first page also counts the jobs in each state.
 func (api *API) listJobs(x *httpapi.Exchange) error {
-	q := x.Args("queue", "consumerGroup", "state", "partition", "limit", "cursor", "preview")
+	q := x.Args("queue", "consumerGroup", "state", "partition", "limit", "cursor", "counts", "preview")
 	f := joblist.Filter{
 		Queue: q.Name("queue"), Partition: q.Name("partition"), Group: q.Name("consumerGroup"),
 		State: q.OneOf("state", wire.JobStateWaiting, wire.JobStateRunning, wire.JobStateRetrying, wire.JobStateDead, wire.JobStateDelayed),
 	}
 	cursor, limit, preview := q.Text("cursor"), q.Limit(defaultJobs, dlq.MaxPage), q.Int("preview", 0, 1, wire.MaxPreviewBytes)
+	count := q.Bool("counts", true) && cursor == ""
 	if err := q.Err(); err != nil {
 		return err
 	}
 	if f.Queue == "" {
 		return wire.Errorf(wire.InvalidRequest, "queue is required")
 	}
-	summary, err := api.summarizeJobs(x, &f, cursor == "")
+	summary, err := api.summarizeJobs(x, &f, count)
 	if err != nil {
 		return err
 	}

@@ -151,8 +151,11 @@ const (
 // are rejected. If time runs out, the response has more=true and the caller repeats the request with limit reduced by
 // deleted.
 func (api *API) purgeDeadLetters(x *httpapi.Exchange) error {
-	q := wire.ParseExactArgs(x.Ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "signature", "from", "to", "limit")
+	q := wire.ParseExactArgs(x.Ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "signature", "from", "to", "before", "limit")
 	f := letterFilter(q)
+	if before := q.Time("before", f.Before); f.Before.IsZero() || before.Before(f.Before) {
+		f.Before = before
+	}
 	limit := int64(q.Int("limit", math.MaxInt, 1, wire.MaxRedriveLimit))
 	if err := q.Err(); err != nil {
 		return err
