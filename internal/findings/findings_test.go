@@ -53,11 +53,11 @@ func TestRulesAboutGroups(t *testing.T) {
 		"postponed once": {group: `"blockedPartitions":1`, blocked: blocked + `"deliveries":1,"lagSeconds":29}`},
 		"stopped": {
 			group: `"stopped":true,"lagMessages":1,"lagSeconds":900,"lastPollAt":"` + polled + `"`,
-			want:  []string{"critical: g stopped reading q 2 min ago, with 1 message waiting -> queues/detail?queue=q&cluster=c"},
+			want:  []string{"critical: g stopped reading q 2 min ago, with a backlog of 1 job -> queues/detail?queue=q&tab=activity&cluster=c"},
 		},
 		"paused": {
 			group: `"lagMessages":2,"lagSeconds":900,"pausedAt":"` + polled + `"`,
-			want:  []string{"warning: g is paused on q, with 2 messages waiting -> groups/detail?group=g&queue=q&cluster=c"},
+			want:  []string{"warning: g is paused on q, with a backlog of 2 jobs -> groups/detail?group=g&queue=q&cluster=c"},
 		},
 		"at its rate limit": {group: `"lagMessages":9,"lagSeconds":9000,"rateLimitedSeconds":8800`},
 		"slower than its rate limit": {
@@ -94,7 +94,7 @@ func TestCardShowsTheWorstThreeOfAKind(t *testing.T) {
 	want := []string{
 		"critical: Jobs in a b&c are failing -> queues/detail?group=__QUEUE_MODE__&queue=a+b%26c&state=running&tab=jobs",
 		"critical: The database's disk is full -> queues",
-		"warning: unread has no consumer group, with 3 messages waiting for up to 5 min -> queues/detail?queue=unread",
+		"warning: unread has no consumer group, with a backlog of 3 jobs up to 5 min old -> queues/detail?queue=unread",
 		"warning: 5 dead letters to review in q5 -> dead-letters?queue=q5",
 		"warning: 4 dead letters to review in q4 -> dead-letters?queue=q4",
 		"warning: 3 dead letters to review in q3 -> dead-letters?queue=q3",

@@ -52,7 +52,7 @@ type Kind struct {
 var Kinds = map[string]Kind{
 	FailingJobs: {guide: "/docs/guides/failing-jobs", rest: "failing group", restPage: "groups", Backlog: true, Erratic: true, EndedBy: backlogRemovals},
 	Stopped:     {guide: "/docs/guides/incidents", rest: "stopped group", restPage: "groups", Backlog: true, EndedBy: backlogRemovals},
-	Lagging:     {guide: "/docs/guides/incidents", rest: "lagging group", restPage: "groups", Backlog: true, EndedBy: backlogRemovals},
+	Lagging:     {guide: "/docs/guides/incidents", rest: "slow group", restPage: "groups", Backlog: true, EndedBy: backlogRemovals},
 	Unread:      {guide: "/docs/guides/consume", rest: "unread queue", restPage: "queues", Backlog: true, EndedBy: backlogRemovals},
 	Paused:      {guide: "/docs/guides/workers", rest: "paused group", restPage: "groups"},
 	DeadLetters: {guide: "/docs/guides/dead-letters", rest: "affected queue", restPage: "dead-letters", Tally: true, EndedBy: deadLetterRemovals},

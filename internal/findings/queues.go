@@ -176,7 +176,7 @@ func (d *deliveryDelays) of(g *Group) (*int64, error) {
 }
 
 func (g *Group) findings(blocking *wire.BlockedPartition, delays *deliveryDelays) (all []Finding, _ error) {
-	queue, waiting := Name(g.Queue), Plural(g.LagMessages, "message")
+	queue, backlog := Name(g.Queue), Plural(g.LagMessages, "job")
 	subject, object, forGroup := Name(g.Name), Name(g.Name), " for "+Name(g.Name)
 	if g.Name == wire.QueueModeGroup {
 		subject, object, forGroup = "The default group", "the default group", ""
@@ -216,12 +216,12 @@ func (g *Group) findings(blocking *wire.BlockedPartition, delays *deliveryDelays
 	case g.PausedAt != nil:
 		add(Finding{
 			Kind: Paused, Severity: Warning, Page: groupPage,
-			Text: fmt.Sprintf("%s is paused on %s, with %s waiting", subject, queue, waiting), Ended: fmt.Sprintf("%s is no longer paused on %s", subject, queue),
+			Text: fmt.Sprintf("%s is paused on %s, with a backlog of %s", subject, queue, backlog), Ended: fmt.Sprintf("%s is no longer paused on %s", subject, queue),
 		})
 	case g.Stopped && g.LastPollAt != nil:
 		add(Finding{
-			Kind: Stopped, Severity: Critical, Page: Page("queues/detail", "queue", g.Queue),
-			Text:  fmt.Sprintf("%s stopped reading %s %s ago, with %s waiting", subject, queue, duration(int64(time.Since(*g.LastPollAt).Seconds())), waiting),
+			Kind: Stopped, Severity: Critical, Page: Page("queues/detail", "queue", g.Queue, "tab", "activity"),
+			Text:  fmt.Sprintf("%s stopped reading %s %s ago, with a backlog of %s", subject, queue, duration(int64(time.Since(*g.LastPollAt).Seconds())), backlog),
 			Ended: fmt.Sprintf("%s no longer has a backlog without workers on %s", subject, queue),
 		})
 	case lag > maxLagSeconds && blocking == nil && (!g.Failing || g.LagMessages > g.Retrying): // or else the failures explain the lag
@@ -245,8 +245,8 @@ func unreadQueues(queues []Queue) (all []Finding) {
 		if q.NoConsumerSeconds > maxLagSeconds {
 			all = append(all, Finding{
 				ID: ID(Unread, q.Name), Kind: Unread, Severity: Warning, Size: q.Messages.Pending, Queue: q.Name, Page: Page("queues/detail", "queue", q.Name),
-				Text: fmt.Sprintf("%s has no consumer group, with %s waiting for up to %s",
-					Name(q.Name), Plural(q.Messages.Pending, "message"), duration(q.NoConsumerSeconds)),
+				Text: fmt.Sprintf("%s has no consumer group, with a backlog of %s up to %s old",
+					Name(q.Name), Plural(q.Messages.Pending, "job"), duration(q.NoConsumerSeconds)),
 				Ended: Name(q.Name) + " no longer has a backlog without a consumer group",
 			})
 		}

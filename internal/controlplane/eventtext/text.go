@@ -93,9 +93,9 @@ func (s Site) words(event string, e *Data) (sentence, page, operatorPage string)
 			group = "the default group"
 		}
 		if page = findings.Page("groups/detail", "group", e.Group, "queue", e.Queue); e.State != "firing" {
-			return fmt.Sprintf("The lag of %s on %s is no longer above its threshold", group, queue), page, ""
+			return fmt.Sprintf("The backlog of %s on %s is no longer above its threshold", group, queue), page, ""
 		}
-		return fmt.Sprintf("The lag of %s on %s is %s and %s", group, queue, findings.Plural(e.LagMessages, "message"), findings.Plural(e.LagSeconds, "second")), page, ""
+		return fmt.Sprintf("The backlog of %s on %s has %s and is %s old", group, queue, findings.Plural(e.LagMessages, "job"), findings.Plural(e.LagSeconds, "second")), page, ""
 	case DeadLetterAlert:
 		if page = findings.Page("dead-letters", "queue", e.Queue); e.State != "firing" {
 			return "The dead letters of " + queue + " are no longer above their threshold", page, ""

@@ -19,7 +19,7 @@ func TestEveryEventHasASentenceAndALink(t *testing.T) {
 	for _, tt := range []struct{ event, data, want, page string }{
 		{"finding.opened", `"cluster":"c","summary":"It fails","path":"/dashboard/x"`, "c: It fails.", "x"},
 		{"finding.resolved", `"cluster":"c","summary":"It works","path":"/dashboard/x"`, "c: It works.", "x"},
-		{"alert.lag", `"cluster":"c","state":"firing","queue":"q","group":"g","lag_messages":1,"lag_seconds":20`, "c: The lag of g on q is 1 message and 20 seconds.", "groups/detail?group=g&queue=q&cluster=c"},
+		{"alert.lag", `"cluster":"c","state":"firing","queue":"q","group":"g","lag_messages":1,"lag_seconds":20`, "c: The backlog of g on q has 1 job and is 20 seconds old.", "groups/detail?group=g&queue=q&cluster=c"},
 		{"alert.dead_letters", `"cluster":"c","state":"resolved","queue":"q"`, "c: The dead letters of q are no longer above their threshold.", "dead-letters?queue=q&cluster=c"},
 		{"messages.expired", `"cluster":"c","unfinished":7`, "c: An age limit has removed 7 unfinished messages.", "queues?cluster=c"},
 		{"quota.threshold_reached", `"cluster":"c","quota":"storage","percent":90`, "c: Storage limit: 90% used.", "limits?cluster=c"},

@@ -128,7 +128,7 @@ func (c *Broker) declare(s *conf.Set) {
 	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins; gateways switch brokers within 1.5 s.", 0, 5*time.Minute)
 
 	s.Section("broker", "Broker: rescue cells.", "broker")
-	s.Bool(&c.Rescue, "rescue", "The database is a restored backup from which clusters are rescued. Retention, timers and redrives do not run, and no cluster can be moved or imported into the cell.")
+	s.Bool(&c.Rescue, "rescue", "The database is a restored backup from which clusters are rescued. Retention, timers and bulk replays do not run, and no cluster can be moved or imported into the cell.")
 
 	s.Section("broker", "Broker: trust. `up` configures it automatically.", "broker")
 	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. When off, the broker serves one tenant and needs no credentials unless broker.jwt_enabled is set; use that only on a private network.")
