@@ -17,4 +17,18 @@ export default defineConfig(
     },
   },
   { files: ['src/**/*.{ts,tsx}'], extends: [hooks.configs['recommended-latest']] },
+  {
+    files: ['src/{pages,shell}/**/*.{ts,tsx}'],
+    ignores: ['src/pages/organization/fresh.tsx'], // it ends only the session that it has just replaced
+    rules: {
+      'no-restricted-syntax': [
+        'error',
+        ...[
+          'JSXAttribute[name.name="danger"]',
+          'JSXElement:has(> JSXOpeningElement:has(Literal[value="danger"])) > JSXElement[openingElement.name.name=/^(Form|FreshLogin)?Dialog$/]',
+          'Program:not(:has(JSXIdentifier[name=/^Confirm(Button)?$/])) MemberExpression[object.name="api"][property.name="delete"]',
+        ].map((selector) => ({ selector, message: 'Use Confirm or ConfirmButton for a destructive action.' })),
+      ],
+    },
+  },
 );
