@@ -430,9 +430,9 @@ func (e *engine) retain() {
 	tr, err := e.store.Trim(e.ctx, e.task[TaskRetention], ids, 1000, false)
 	e.must(err)
 	e.check("retention", []int64{tr.ByAge, tr.ByCompletion, tr.ByWait}, []int64{want.ByAge, want.ByCompletion, want.ByWait})
-	tr, err = e.store.Trim(e.ctx, e.task[TaskSidecar], ids, 1000, false)
+	hashes, err := e.store.Trim(e.ctx, e.task[TaskSidecar], ids, 1000, false)
 	e.must(err)
-	e.check("sidecar", tr.Txns, want.Txns)
+	e.check("sidecar", tr.Txns+hashes.Txns, want.Txns) // retention takes the expired hashes of a partition that it empties
 	_, err = e.store.SweepTrimmed(e.ctx, e.task[TaskRetention], 1000)
 	e.must(err)
 }
