@@ -22,6 +22,8 @@ var purgedTables = map[string][]string{
 	"announce_gateway":      {"running_gateways"},
 	"close_billing_month":   {"billable_usage"},
 	"apply_price_changes":   {"price_changes"},
+
+	"postpone_next_deletions": {"pending_postponements"},
 }
 
 // boundedTables lists the other tables by what limits them.
