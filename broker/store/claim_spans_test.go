@@ -3,6 +3,7 @@ package store
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -103,7 +104,9 @@ func TestCompletingAndClaimingStaysCheapUnderASnapshot(t *testing.T) {
 	for range rounds * pops / 400 {
 		j.push(j.lane, 401)
 	}
-	j.expect(1, "0-0#1") // a slow job keeps the cursor at the start
+	slow := j.wish(1) // keeps the cursor at the start
+	slow.Lease = time.Hour
+	j.pop(slow)
 	noError(w.connect().Exec(w.ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"))
 	buffers := func() (n int) {
 		noError(0, conn.QueryRow(w.ctx, "SELECT sum(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class WHERE relnamespace = 'queen'::regnamespace").Scan(&n))
