@@ -1,5 +1,5 @@
 // Loads the list of jobs. Each filter is served by the route that can answer it without a scan.
-import { withQuery } from '../lib/router';
+import { paramsOf, withQuery } from '../lib/router';
 import { api } from './client';
 import type { JobFilter, JobPage } from './jobs';
 import type { DeadLetter, Job, MessagePage } from './queues';
@@ -68,7 +68,7 @@ export async function listJobs({ state, ...request }: Request, signal?: AbortSig
 
 /** listJobs as the fetcher of a query, whose URL holds the request. */
 export function fetchJobs(url: string, signal: AbortSignal) {
-  const args = Object.fromEntries(new URL(url, location.origin).searchParams);
+  const args = paramsOf(url);
   return listJobs({ ...args, limit: Number(args.limit) }, signal);
 }
 

@@ -1,3 +1,4 @@
+import { paramsOf } from '../lib/router';
 import { api } from './client';
 
 export interface Namespace {
@@ -15,20 +16,13 @@ export interface Entry {
   updatedAt: string;
 }
 
-export interface KeyPage {
-  rows: Entry[];
-  nextAfter: string | null;
-}
-
 // These reads are POST requests. Their fetchers take the arguments from the query string that identifies them.
-const argumentsOf = (url: string) => Object.fromEntries(new URL(url, location.origin).searchParams);
-
-export function fetchKeys(url: string) {
-  const args = argumentsOf(url);
-  return api.post<KeyPage>('/api/v1/resources/kv/list', { ...args, limit: Number(args.limit), keysOnly: true });
+export function fetchKeys<Page>(url: string) {
+  const args = paramsOf(url);
+  return api.post<Page>('/api/v1/resources/kv/list', { ...args, limit: Number(args.limit), keysOnly: true });
 }
 
-export const fetchEntry = (url: string) => run({ ...argumentsOf(url), op: 'get' });
+export const fetchEntry = (url: string) => run({ ...paramsOf(url), op: 'get' });
 
 /** Runs one operation. The value is sent as typed, so that large numbers stay exact. */
 export async function run(operation: object, value = 'null') {

@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { typingDelay } from '../lib/settled';
 import { Store, useStore } from '../lib/store';
 import { api } from './client';
-import { toApiError, type ApiError } from './http';
+import { ageOf, toApiError, type ApiError } from './http';
 
 /** Polling intervals in milliseconds. */
 export const live = 3000;
@@ -15,6 +15,13 @@ export interface Query<T> {
   at?: number;
   /** The data came from a background poll, not from something that the user did. */
   polled?: boolean;
+  /** How many seconds old the data was when it arrived. */
+  age?: number;
+}
+
+/** A query for a value that is derived from the data of another. */
+export function mapQuery<T, U>(query: Query<T>, derive: (data: T) => U): Query<U> {
+  return { ...query, data: query.data === undefined ? undefined : derive(query.data) };
 }
 
 const refreshes = new Store(0);
@@ -55,7 +62,7 @@ export function useQuery<T>(
       const { signal } = (controller = new AbortController());
       const started = performance.now();
       const result: Query<T> = await fetcher(url, signal).then(
-        (data) => ({ data, error: undefined, at: Date.now(), polled }),
+        (data) => ({ data, error: undefined, at: Date.now(), age: ageOf(data), polled }),
         (error: unknown) => ({ error: toApiError(error) }),
       );
       if (signal.aborted) return;

@@ -10,8 +10,3 @@ export interface Schedule extends Payload {
   nextTimes: string[];
   lastResult: { tick: string; status: 'pushed' | 'retrying' | 'skipped'; error?: string } | null;
 }
-
-export interface SchedulePage {
-  schedules: Schedule[];
-  nextAfter: string | null;
-}

@@ -22,6 +22,9 @@ export function withQuery(url: string, params: Params): string {
   return pairs.length ? url + (url.includes('?') ? '&' : '?') + pairs.join('&') : url;
 }
 
+/** The inverse of withQuery, for fetchers whose URL holds the arguments of another request. */
+export const paramsOf = (url: string) => Object.fromEntries(new URL(url, location.origin).searchParams);
+
 /** The address of a page, in the current cluster unless params name another. */
 export const href = (page: string, params: Params = {}) =>
   withQuery(base + page, { cluster: route.get().params.cluster, ...params });

@@ -8,7 +8,6 @@ import type { QueueSummary } from '../api/queues';
 import { count } from '../lib/format';
 import { readName, showName } from '../lib/names';
 import { href, route, withQuery } from '../lib/router';
-import { useSettled } from '../lib/settled';
 import { useStore } from '../lib/store';
 import { resourceHref } from '../pages/operator/resource';
 import { featureUsage } from './features';
@@ -65,6 +64,7 @@ export function Navigation({ operating }: { operating: boolean }) {
     <>
       <form
         role="search"
+        onInput={noteTyping}
         onSubmit={(event) => {
           event.preventDefault();
           if (text) nav.current?.querySelector('a')?.click();
@@ -142,14 +142,13 @@ function QueueMatches({ text }: { text: string }) {
 }
 
 function ClusterMatches({ text }: { text: string }) {
-  const q = useSettled(text);
-  const loaded = useQuery<List<Cluster>>(withQuery(admin`/clusters`, { q, limit: matchesShown }));
-  const query = q === text ? loaded : {};
+  const query = useQuery<List<Cluster>>(withQuery(admin`/clusters`, { q: text, limit: matchesShown }));
+
   const link = ({ slug }: Cluster) => ({ label: slug, icon: Boxes, to: resourceHref({ kind: 'cluster', id: slug }) });
   return (
     <Group title="Clusters" links={query.data?.items.map(link) ?? []}>
       {!query.data?.items.length && <Absent query={query} />}
-      {query.data?.next && <a href={href('admin/clusters', { q })}>Show all</a>}
+      {query.data?.next && <a href={href('admin/clusters', { q: text })}>Show all</a>}
     </Group>
   );
 }

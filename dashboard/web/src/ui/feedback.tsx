@@ -1,7 +1,7 @@
 import { CircleAlert, CircleCheck, Inbox, Info, TriangleAlert, type LucideIcon } from 'lucide-preact';
 import { createContext, type ComponentChildren, type RenderableProps } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useState } from 'preact/hooks';
-import { ageOf, type ApiError } from '../api/http';
+import { type ApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
 import { sentence } from '../lib/format';
 import { Store, useStore } from '../lib/store';
@@ -145,9 +145,9 @@ export const LoadedQuery = createContext<Query<unknown>>({});
 
 /** Renders its children only from loaded data, so that a failed call can never look like zero or an empty list. */
 export function Loaded<T>({ query, children }: { query: Query<T>; children: (data: T) => ComponentChildren }) {
-  const { data, error, at } = query;
+  const { data, error, at, age } = query;
   const page = useContext(PageFailures);
-  const computedAt = at && ageOf(data) && new Date(at - 1000 * ageOf(data));
+  const computedAt = at && age && new Date(at - 1000 * age);
   return (
     <LoadedQuery.Provider value={query}>
       {error && (page ? <Reported error={error} at={at} to={page} /> : <LoadFailures of={[{ error, at }]} />)}

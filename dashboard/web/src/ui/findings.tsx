@@ -7,22 +7,13 @@ import { useSteadyRows } from './steady-rows';
 
 export type Finding = [tone: Tone, text: string, link: string, guide?: string];
 
-/** The card "Needs attention", with the worst first. It says `allClear` only once every source has loaded. */
-export function Findings({
-  sources,
-  found,
-  allClear,
-}: {
-  sources: Query<unknown>[];
-  found: Finding[];
-  allClear: string;
-}) {
-  const failed = sources.find((s) => s.error);
-  const known = found.length > 0 || (!failed && sources.every((s) => s.data));
+/** The card "Needs attention", with the worst first. It says `allClear` only after a successful load. */
+export function Findings({ query, found, allClear }: { query: Query<unknown>; found: Finding[]; allClear: string }) {
+  const known = found.length > 0 || (query.data && !query.error);
   const sorted = found.toSorted(([a], [b]) => Number(b === 'bad') - Number(a === 'bad'));
   return (
     <Card title="Needs attention">
-      <Loaded query={{ ...(failed ?? sources[0]), data: known ? sorted : undefined }}>
+      <Loaded query={{ ...query, age: 0, data: known ? sorted : undefined }}>
         {(list) => <List found={list} allClear={allClear} />}
       </Loaded>
     </Card>

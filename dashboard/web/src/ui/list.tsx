@@ -1,15 +1,17 @@
-import type { List } from '../api/control';
 import { setParams, useParams, withQuery } from '../lib/router';
-import { useSettled } from '../lib/settled';
-import { CursorPages, NoMatches, SearchBox, Table, type TableProps } from './table';
+import { CursorPages, NoMatches, SearchBox, Table, type CursorPagesProps, type TableProps } from './table';
 
-type Props<T> = Omit<TableProps<T>, 'rows'> & { url: string; interval?: number; limit?: number };
+/** The member of a response that holds its rows. */
+type Field = 'items' | 'rows' | 'namespaces' | 'partitions' | 'schedules';
+type Page<T> = Record<Field, T[]> & { next?: string | null; nextAfter?: string | null };
+type Source<T> = Pick<CursorPagesProps<Page<T>>, 'url' | 'interval' | 'limit' | 'fetcher'> & { field?: Field };
+type Props<T> = Omit<TableProps<T>, 'rows'> & Source<T>;
 
-/** A collection of the admin or console API, paged by the server. */
-export function ListTable<T>({ url, interval, limit, ...table }: Props<T>) {
+/** A collection that the server pages by the parameter "after". */
+export function ListTable<T>({ label, columns, rowId, empty, field = 'items', ...source }: Props<T>) {
   return (
-    <CursorPages<List<T>> url={url} interval={interval} limit={limit} param="after" next={(page) => page.next}>
-      {(page) => <Table {...table} rows={page.items} />}
+    <CursorPages<Page<T>> {...source} param="after" next={(page) => page.next ?? page.nextAfter}>
+      {(page) => <Table label={label} columns={columns} rowId={rowId} empty={empty} rows={page[field]} />}
     </CursorPages>
   );
 }
@@ -17,13 +19,12 @@ export function ListTable<T>({ url, interval, limit, ...table }: Props<T>) {
 /** A ListTable that the server also searches. */
 export function SearchList<T>({ url, empty, ...table }: Props<T>) {
   const { q = '' } = useParams();
-  const settled = useSettled(q);
   return (
     <>
-      <div class="toolbar">
+      <div class="toolbar" onInput={noteTyping}>
         <SearchBox label={table.label} value={q} onInput={(q) => setParams({ q })} />
       </div>
-      <ListTable {...table} url={withQuery(url, { q: settled })} empty={settled ? <NoMatches /> : empty} />
+      <ListTable {...table} url={withQuery(url, { q })} empty={q ? <NoMatches /> : empty} />
     </>
   );
 }

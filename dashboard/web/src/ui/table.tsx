@@ -1,8 +1,9 @@
 import { ArrowDown, ArrowUp, SearchX } from 'lucide-preact';
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
-import { useQuery } from '../api/query';
+import { useQuery, type Query } from '../api/query';
 import { count } from '../lib/format';
+import { showName } from '../lib/names';
 import { remember, setParams, useParams, visit, withQuery } from '../lib/router';
 import { Empty, Loaded } from './feedback';
 import { useSteadyRows } from './steady-rows';
@@ -23,12 +24,18 @@ export function numeric<T>(title: string, value: (row: T) => number, format = co
   return { title, value, kind: 'numeric', cell: (row) => format(value(row)) };
 }
 
+/** A sortable column of names, each of which is a link. */
+export function linked<T>(title: string, field: keyof T, to: (row: T) => string): Column<T> {
+  const value = (row: T) => String(row[field]);
+  return { title, value, cell: (row) => <a href={to(row)}>{showName(value(row))}</a> };
+}
+
 export const actions = <T,>(cell: Column<T>['cell']): Column<T> => ({ title: 'Actions', kind: 'actions', cell });
 
 export interface TableProps<T> {
   label: string;
   columns: Column<T>[];
-  rows: T[];
+  rows: T[] | Query<T[]>;
   /** Identifies a row across reloads, by any value that JSON can encode. */
   rowId: (row: T) => unknown;
   empty?: ComponentChildren;
@@ -47,7 +54,12 @@ const goneRow = {
   onClickCapture: (event: Event) => (event.target as Element).closest('button') && event.stopPropagation(),
 };
 
-export function Table<T>({ label, columns, rows, rowId, empty, sorting }: TableProps<T> & { sorting?: Sorting }) {
+const whenLoaded = <T,>(rows: TableProps<T>['rows'], show: (rows: T[]) => ComponentChildren) =>
+  Array.isArray(rows) ? show(rows) : <Loaded query={rows}>{show}</Loaded>;
+
+export const Table = <T,>(table: TableProps<T>) => whenLoaded(table.rows, (rows) => <Rows {...table} rows={rows} />);
+
+function Rows<T>({ label, columns, rows, rowId, empty, sorting }: TableProps<T> & { rows: T[]; sorting?: Sorting }) {
   const { shown, bodyProps } = useSteadyRows(rows, rowId);
   if (!shown.length) return <>{empty ?? <Empty title={`No ${label.toLowerCase()}`} />}</>;
   return (
@@ -167,7 +179,10 @@ const renamed: Partial<Record<string, string>> = {
 };
 
 /** Searches, sorts and pages a complete list in the browser, rendering one page. Its state is in the URL. */
-export function SearchTable<T>({ text, ...table }: TableProps<T> & { text?: (row: T) => string }) {
+export const SearchTable = <T,>(table: TableProps<T> & { text?: (row: T) => string }) =>
+  whenLoaded(table.rows, (rows) => <SearchedRows {...table} rows={rows} />);
+
+function SearchedRows<T>({ text, ...table }: TableProps<T> & { rows: T[]; text?: (row: T) => string }) {
   const { q = '', sort: named = '', order } = useParams();
   const sort = renamed[named] ?? named;
   const wanted = useOffset();
@@ -187,7 +202,7 @@ export function SearchTable<T>({ text, ...table }: TableProps<T> & { text?: (row
           <SearchBox label={table.label} value={q} onInput={(q) => setParams({ q, offset: null })} />
         </div>
       )}
-      <Table
+      <Rows
         {...table}
         rows={rows.slice(offset, offset + pageSize)}
         empty={<NoMatches />}
@@ -198,7 +213,7 @@ export function SearchTable<T>({ text, ...table }: TableProps<T> & { text?: (row
   );
 }
 
-interface CursorPagesProps<P> {
+export interface CursorPagesProps<P> {
   url: string;
   param?: string;
   /** Null for a route whose page size is fixed. */

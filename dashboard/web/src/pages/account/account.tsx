@@ -17,15 +17,7 @@ import { CurrentPassword } from './login';
 import { TwoFactor } from './totp';
 
 export const sessionColumns: Column<LoginSession>[] = [
-  {
-    title: 'Address',
-    cell: (s) => (
-      <>
-        {s.address}
-        <small title={s.user_agent}>{s.user_agent}</small>
-      </>
-    ),
-  },
+  { title: 'Address', cell: (s) => s.address, note: (s) => s.user_agent },
   { title: 'Method', cell: (s) => (s.method === 'sso' ? 'Single sign-on' : 'Password') },
   { title: 'Started', cell: (s) => <Time at={s.created_at} /> },
   { title: 'Expires', cell: (s) => <Time at={s.expires_at} /> },

@@ -73,11 +73,9 @@ function Lines({ currency, lines, zone }: Charges & { zone: string }) {
           cell: (l) => (
             <div>
               {kinds[l.kind].label} {l.adjusts && <Badge tone="warn">Late usage</Badge>}
-              <small>
-                {l.cluster} on {l.plan}, {span(l)}
-              </small>
             </div>
           ),
+          note: (l) => `${l.cluster} on ${l.plan}, ${span(l)}`,
         },
         { title: 'Quantity', kind: 'numeric', cell: (l) => kinds[l.kind].format(l.quantity) },
         { title: 'Included', kind: 'numeric', cell: (l) => (l.included ? kinds[l.kind].format(l.included) : '–') },

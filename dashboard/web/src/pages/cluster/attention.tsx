@@ -21,7 +21,7 @@ export function Attention() {
     found.push(['warn', 'Part of the cluster could not be checked, so this list may be incomplete', href('queues')]);
   return (
     <Findings
-      sources={[query]}
+      query={query}
       found={found}
       allClear="No failing jobs, refused requests, unread queues or dead letters, and no group is stopped or behind."
     />

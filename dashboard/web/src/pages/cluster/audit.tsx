@@ -63,14 +63,11 @@ function AuditLog({ global }: { global?: boolean }) {
             cell: (e) => (
               <>
                 <strong>{inWords(e.action)}</strong> {subjectOf(e)}
-                <small>
-                  {factsOf(e).slice(0, factsShown).join(' · ')}
-                  {factsOf(e).length > factsShown && ' · …'}
-                </small>
               </>
             ),
+            note: (e) => factsOf(e).slice(0, factsShown).join(' · ') + (factsOf(e).length > factsShown ? ' · …' : ''),
           },
-          { title: 'Actor', cell: (e) => actorOf(e), note: (e) => credentialOf(e) },
+          { title: 'Actor', cell: actorOf, note: credentialOf },
           ...(global ? [scope] : []),
           actions((e) => (
             <Opens label="Details">

@@ -1,4 +1,4 @@
-import { useSizedQuery } from '../../api/query';
+import { mapQuery, useSizedQuery } from '../../api/query';
 import type { QueueSummary, Totals } from '../../api/queues';
 import { standalone } from '../../api/session';
 import { bytes, count, duration, plural } from '../../lib/format';
@@ -11,6 +11,7 @@ import { NoQueues, QueueLink, useQueues } from '../queues/list';
 import { Attention } from './attention';
 
 const rowsShown = 6;
+const byBacklog = (a: QueueSummary, b: QueueSummary) => b.messages.pending - a.messages.pending;
 
 export function Overview() {
   const { cluster } = useParams();
@@ -34,21 +35,17 @@ export function Overview() {
         )}
       </Loaded>
       <Card title="Largest backlogs" actions={<a href={href('queues')}>All queues</a>}>
-        <Loaded query={queueList}>
-          {({ queues }) => (
-            <Table<QueueSummary>
-              label="Largest backlogs"
-              rowId={(q) => q.name}
-              rows={queues.toSorted((a, b) => b.messages.pending - a.messages.pending).slice(0, rowsShown)}
-              empty={<NoQueues />}
-              columns={[
-                { title: 'Queue', cell: (q) => <QueueLink queue={q.name} /> },
-                numeric('Backlog', (q) => q.messages.pending),
-                numeric('Size', (q) => q.retainedBytes, bytes),
-              ]}
-            />
-          )}
-        </Loaded>
+        <Table<QueueSummary>
+          label="Largest backlogs"
+          rowId={(q) => q.name}
+          rows={mapQuery(queueList, ({ queues }) => queues.toSorted(byBacklog).slice(0, rowsShown))}
+          empty={<NoQueues />}
+          columns={[
+            { title: 'Queue', cell: (q) => <QueueLink queue={q.name} /> },
+            numeric('Backlog', (q) => q.messages.pending),
+            numeric('Size', (q) => q.retainedBytes, bytes),
+          ]}
+        />
       </Card>
     </Page>
   );

@@ -1,9 +1,9 @@
 // What a cell has sold and stored, compared with its capacity.
 import { admin, type Cell, type Cluster } from '../../api/control';
-import { slow, useQuery } from '../../api/query';
+import { mapQuery, slow, useQuery } from '../../api/query';
 import { bytes, count, duration, plural, sentence } from '../../lib/format';
 import { Dialog } from '../../ui/dialog';
-import { Loaded, Notice } from '../../ui/feedback';
+import { Notice } from '../../ui/feedback';
 import { Card, Facts } from '../../ui/layout';
 import { numeric, Table } from '../../ui/table';
 import { Badge, Meter } from '../../ui/values';
@@ -98,20 +98,16 @@ export function Capacity({ cell }: { cell: Cell }) {
         />
       </Card>
       <Card title="Tables" about="The largest, and those with expired rows. Statistics are purged once an hour.">
-        <Loaded query={database}>
-          {({ tables }) => (
-            <Table<CellTable>
-              label="Tables"
-              rowId={(t) => t.name}
-              rows={tables.filter((t, i) => i < tablesShown || overdue(t) > 0)}
-              columns={[
-                { title: 'Table', cell: (t) => <code>{t.name}</code> },
-                { title: 'Oldest unpurged row', cell: oldestUnpurged },
-                numeric('Size with indexes', (t) => t.bytes, bytes),
-              ]}
-            />
-          )}
-        </Loaded>
+        <Table<CellTable>
+          label="Tables"
+          rowId={(t) => t.name}
+          rows={mapQuery(database, ({ tables }) => tables.filter((t, i) => i < tablesShown || overdue(t) > 0))}
+          columns={[
+            { title: 'Table', cell: (t) => <code>{t.name}</code> },
+            { title: 'Oldest unpurged row', cell: oldestUnpurged },
+            numeric('Size with indexes', (t) => t.bytes, bytes),
+          ]}
+        />
       </Card>
     </>
   );

@@ -1,7 +1,7 @@
 import { api } from '../../api/client';
 import { admin, type Broker, type Cell, type List } from '../../api/control';
 import { pausesOf, switches, useCellMaintenance, type Maintenance } from '../../api/maintenance';
-import { live, slow, useQuery } from '../../api/query';
+import { live, mapQuery, slow, useQuery } from '../../api/query';
 import { count, plural, sentence, sum } from '../../lib/format';
 import { useParams } from '../../lib/router';
 import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
@@ -197,56 +197,49 @@ const known = (n: number | null) => (n === null ? 'Unknown' : count(n));
 function Brokers({ url }: { url: string }) {
   return (
     <Card title="Brokers" about="As this gateway sees them. Figures cover all tenants of the cell.">
-      <Loaded query={useQuery<List<Broker>>(url, live)}>
-        {({ items }) => (
-          <Table<Broker>
-            label="Brokers"
-            rowId={(b) => b.address}
-            rows={items}
-            columns={[
-              { title: 'Address', cell: (b) => <code>{b.address}</code> },
-              { title: 'State', kind: 'wrap', cell: (b) => <Status of={b.state} />, note: (b) => b.error },
-              { title: 'Spool depth', kind: 'numeric', cell: (b) => known(b.spool_pending) },
-              { title: 'Spool failures', kind: 'numeric', cell: (b) => known(b.spool_failed) },
-              numeric('Ejections', (b) => b.ejections),
-            ]}
-          />
-        )}
-      </Loaded>
+      <Table<Broker>
+        label="Brokers"
+        rowId={(b) => b.address}
+        rows={mapQuery(useQuery<List<Broker>>(url, live), (list) => list.items)}
+        columns={[
+          { title: 'Address', cell: (b) => <code>{b.address}</code> },
+          { title: 'State', kind: 'wrap', cell: (b) => <Status of={b.state} />, note: (b) => b.error },
+          { title: 'Spool depth', kind: 'numeric', cell: (b) => known(b.spool_pending) },
+          { title: 'Spool failures', kind: 'numeric', cell: (b) => known(b.spool_failed) },
+          numeric('Ejections', (b) => b.ejections),
+        ]}
+      />
     </Card>
   );
 }
 
 function Switches({ url, cell }: { url: string; cell: Cell }) {
+  const query = useQuery<Maintenance>(url, slow);
   return (
     <Card title="Maintenance" about="Affects every cluster of the cell.">
-      <Loaded query={useQuery<Maintenance>(url, slow)}>
-        {(paused) => (
-          <Table<(typeof switches)[number]>
-            label="Maintenance"
-            rowId={(s) => s.name}
-            rows={[...switches]}
-            columns={[
-              { title: 'Operation', cell: (s) => <strong>{sentence(s.noun)}</strong> },
-              { title: 'State', cell: (s) => <Status of={paused[s.name] ? 'paused' : 'active'} /> },
-              { title: 'While paused', kind: 'wrap', cell: (s) => s.effect },
-              actions(({ name, noun, effect }) => (
-                <ConfirmButton
-                  scope="service"
-                  target={{ Cell: cell.slug }}
-                  count={plural(cell.clusters, 'cluster')}
-                  harmless={paused[name]}
-                  label={`${paused[name] ? 'Resume' : 'Pause'} ${noun}`}
-                  run={() => api.put(url, { [name]: !paused[name] })}
-                  done={`${sentence(noun)} ${paused[name] ? 'resumed' : 'paused'}`}
-                >
-                  {!paused[name] && effect} This affects every cluster of the cell.
-                </ConfirmButton>
-              )),
-            ]}
-          />
-        )}
-      </Loaded>
+      <Table<(typeof switches)[number] & { paused?: boolean }>
+        label="Maintenance"
+        rowId={(s) => s.name}
+        rows={mapQuery(query, (state) => switches.map((s) => ({ ...s, paused: state[s.name] })))}
+        columns={[
+          { title: 'Operation', cell: (s) => <strong>{sentence(s.noun)}</strong> },
+          { title: 'State', cell: (s) => <Status of={s.paused ? 'paused' : 'active'} /> },
+          { title: 'While paused', kind: 'wrap', cell: (s) => s.effect },
+          actions(({ name, noun, effect, paused }) => (
+            <ConfirmButton
+              scope="service"
+              target={{ Cell: cell.slug }}
+              count={plural(cell.clusters, 'cluster')}
+              harmless={paused}
+              label={`${paused ? 'Resume' : 'Pause'} ${noun}`}
+              run={() => api.put(url, { [name]: !paused })}
+              done={`${sentence(noun)} ${paused ? 'resumed' : 'paused'}`}
+            >
+              {!paused && effect} This affects every cluster of the cell.
+            </ConfirmButton>
+          )),
+        ]}
+      />
     </Card>
   );
 }

@@ -7,7 +7,7 @@ import { href, useParams, withQuery } from '../../lib/router';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Findings, type Finding } from '../../ui/findings';
 import { Card, Page, Segmented, Stat } from '../../ui/layout';
-import { actions, numeric, Table, type Column } from '../../ui/table';
+import { actions, numeric, Table, type Column, type TableProps } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { CellStatus } from './cells';
 import { ChangePlanButton } from './change-plan';
@@ -57,7 +57,7 @@ export function OperatorOverview() {
         {(activity) => (
           <>
             <Findings
-              sources={[query]}
+              query={query}
               found={[...findings(activity)]}
               allClear="Every cell responds, nothing is paused, and no cluster is throttled."
             />
@@ -118,6 +118,12 @@ const refusedColumns: Column<ClusterActivity>[] = [
   actions((c) => <ChangePlanButton cluster={c.cluster} />),
 ];
 
+const Ranking = ({ empty, ...table }: Omit<TableProps<ClusterActivity>, 'rowId'> & { empty: string }) => (
+  <Card title={table.label}>
+    <Table {...table} rowId={(c) => c.cluster} empty={<Empty title={empty} />} />
+  </Card>
+);
+
 function Rankings({ from, to, cells, ...top }: Activity) {
   const seconds = (Date.parse(to) - Date.parse(from)) / 1000;
   const perSecond = (n: number) => (n > 0 && n / seconds < 0.1 ? '< 0.1' : count(n / seconds));
@@ -141,34 +147,10 @@ function Rankings({ from, to, cells, ...top }: Activity) {
           link={href('admin/cells')}
         />
       </dl>
-      <Card title="Most refused">
-        <Table
-          label="Most refused"
-          rowId={(c) => c.cluster}
-          rows={top.by_refusals}
-          columns={refusedColumns}
-          empty={<Empty title="No refusals" />}
-        />
-      </Card>
+      <Ranking label="Most refused" rows={top.by_refusals} columns={refusedColumns} empty="No refusals" />
       <div class="columns">
-        <Card title="Busiest">
-          <Table
-            label="Busiest"
-            rowId={(c) => c.cluster}
-            rows={top.by_traffic}
-            columns={[clusterColumn, ...rates]}
-            empty={<Empty title="No traffic" />}
-          />
-        </Card>
-        <Card title="Largest">
-          <Table
-            label="Largest"
-            rowId={(c) => c.cluster}
-            rows={top.by_storage}
-            columns={[clusterColumn, storage]}
-            empty={<Empty title="Nothing stored" />}
-          />
-        </Card>
+        <Ranking label="Busiest" rows={top.by_traffic} columns={[clusterColumn, ...rates]} empty="No traffic" />
+        <Ranking label="Largest" rows={top.by_storage} columns={[clusterColumn, storage]} empty="Nothing stored" />
       </div>
       <Card title="Traffic per cell">
         <Table<CellActivity>

@@ -5,7 +5,7 @@ import { limitOf } from '../../api/limits';
 import { useQuery } from '../../api/query';
 import { count, plural, sentence } from '../../lib/format';
 import { Loaded, Notice } from '../../ui/feedback';
-import { Table, type Column } from '../../ui/table';
+import { Table, type Column, type TableProps } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
 
 interface Impact {
@@ -72,8 +72,21 @@ export const PreviewResult = (preview: Preview) => (
   </>
 );
 
-function Costs({ rows }: { rows: CostChange[] }) {
+function FirstRows<T>({ rows, ...table }: TableProps<T> & { rows: T[] }) {
   const [shown, setShown] = useState(firstRows);
+  return (
+    <>
+      <Table {...table} rows={rows.slice(0, shown)} />
+      {shown < rows.length && (
+        <button type="button" onClick={() => setShown(rows.length)}>
+          Show all {count(rows.length)}
+        </button>
+      )}
+    </>
+  );
+}
+
+function Costs({ rows }: { rows: CostChange[] }) {
   const compare = (title: string, field: keyof Estimate): Column<CostChange>[] => [
     { title: `${title} now`, kind: 'numeric', cell: (c) => money(c.before[field], c.currency) },
     { title: `${title} after`, kind: 'numeric', cell: (c) => <strong>{money(c.after[field], c.currency)}</strong> },
@@ -84,21 +97,16 @@ function Costs({ rows }: { rows: CostChange[] }) {
         This affects what {plural(clustersIn(rows), 'cluster')} will pay. The estimates assume the usage of the last
         seven days.
       </Notice>
-      <Table<CostChange>
+      <FirstRows<CostChange>
         label="Cost before and after"
         rowId={(c) => c.cluster}
-        rows={rows.slice(0, shown)}
+        rows={rows}
         columns={[
           { title: 'Cluster', cell: (c) => <strong>{c.cluster}</strong> },
           ...compare('This month', 'this_month'),
           ...compare('Full month', 'full_month'),
         ]}
       />
-      {shown < rows.length && (
-        <button type="button" onClick={() => setShown(rows.length)}>
-          Show all {count(rows.length)} costs
-        </button>
-      )}
     </>
   );
 }
@@ -137,34 +145,26 @@ function Verdict({ clusters, items, remaining, costs }: Preview) {
 const worstFirst = (a: Impact, b: Impact) => +b.over_now - +a.over_now || b.refused - a.refused;
 
 function Impacts({ items, remaining }: Preview) {
-  const [shown, setShown] = useState(firstRows);
   const rows = [...items.toSorted(worstFirst), ...remaining.toSorted(worstFirst)];
   const limit = (i: Impact) => limitOf({ name: i.limit });
   if (!rows.length) return null;
   return (
-    <>
-      <Table<Impact>
-        label="Affected clusters"
-        rowId={(i) => [i.cluster, i.limit]}
-        rows={rows.slice(0, shown)}
-        columns={[
-          { title: 'Cluster', cell: (i) => <strong>{i.cluster}</strong> },
-          { title: 'Limit', cell: (i) => sentence(limit(i).label).replace(':', ': ') },
-          {
-            title: 'Allowed',
-            kind: 'numeric',
-            cell: (i) => (i.unlimited ? 'Unlimited' : limit(i).kind.format(i.allowed)),
-          },
-          { title: 'Peak', kind: 'numeric', cell: (i) => limit(i).kind.format(i.peak) },
-          { title: 'Effect', cell: (i) => <Effect {...i} /> },
-        ]}
-      />
-      {shown < rows.length && (
-        <button type="button" onClick={() => setShown(rows.length)}>
-          Show all {count(rows.length)}
-        </button>
-      )}
-    </>
+    <FirstRows<Impact>
+      label="Affected clusters"
+      rowId={(i) => [i.cluster, i.limit]}
+      rows={rows}
+      columns={[
+        { title: 'Cluster', cell: (i) => <strong>{i.cluster}</strong> },
+        { title: 'Limit', cell: (i) => sentence(limit(i).label).replace(':', ': ') },
+        {
+          title: 'Allowed',
+          kind: 'numeric',
+          cell: (i) => (i.unlimited ? 'Unlimited' : limit(i).kind.format(i.allowed)),
+        },
+        { title: 'Peak', kind: 'numeric', cell: (i) => limit(i).kind.format(i.peak) },
+        { title: 'Effect', cell: (i) => <Effect {...i} /> },
+      ]}
+    />
   );
 }
 

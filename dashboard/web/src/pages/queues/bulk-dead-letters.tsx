@@ -4,7 +4,7 @@ import { api } from '../../api/client';
 import { path, toApiError } from '../../api/http';
 import { listJobs } from '../../api/job-list';
 import type { JobFilter } from '../../api/jobs';
-import { live, slow, useQuery } from '../../api/query';
+import { live, mapQuery, slow, useQuery } from '../../api/query';
 import type { ErrorSignature, Redrive } from '../../api/queues';
 import { can } from '../../api/session';
 import { clip, count, plural } from '../../lib/format';
@@ -12,7 +12,6 @@ import { showName } from '../../lib/names';
 import { href, withQuery } from '../../lib/router';
 import { noteTyping } from '../../lib/settled';
 import { Confirm, ConfirmButton, Opens } from '../../ui/dialog';
-import { Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { actions, numeric, Table } from '../../ui/table';
@@ -131,66 +130,46 @@ function DeleteAll({ filter }: { filter: JobFilter }) {
   );
 }
 
+const shareDone = (p: Redrive['progress']) => (p.matched ? (p.moved + p.duplicate + p.failed + p.gone) / p.matched : 1);
+
 export function BulkReplays({ queue }: { queue?: string }) {
   const query = useQuery<{ redrives: Redrive[] }>(withQuery(url, { queue }), live);
   if (!query.error && !query.data?.redrives.length) return null;
   return (
     <Card title="Recent bulk replays">
-      <Loaded query={query}>
-        {({ redrives }) => (
-          <Table<Redrive>
-            label="Bulk replays"
-            rowId={(r) => r.id}
-            rows={redrives.filter((r, i) => i < recentShown || r.state === 'running')}
-            columns={[
-              { title: 'Queue', cell: (r) => showName(r.queue) },
-              {
-                title: 'State',
-                kind: 'wrap',
-                cell: (r) => (
-                  <>
-                    <Status of={r.state} />
-                    <small>{r.errorMessage}</small>
-                  </>
-                ),
-              },
-              {
-                title: 'Progress',
-                cell: ({ progress: p }) => (
-                  <>
-                    <Meter
-                      label="Progress"
-                      share={p.matched ? (p.moved + p.duplicate + p.failed + p.gone) / p.matched : 1}
-                    />
-                    <small>
-                      {count(p.moved)} of {count(p.matched)} replayed
-                    </small>
-                  </>
-                ),
-              },
-              numeric('Failed', (r) => r.progress.failed),
-              { title: 'Started', cell: (r) => <Time at={r.createdAt} /> },
-              actions(
-                (r) =>
-                  can('admin') &&
-                  r.state === 'running' && (
-                    <ConfirmButton
-                      label="Stop replay"
-                      scope="cluster"
-                      target={{ Queue: r.queue }}
-                      count={plural(r.progress.matched - r.progress.moved, 'dead letter')}
-                      harmless
-                      run={() => api.delete(url + path`/${r.id}`)}
-                      done="Replay stopped"
-                    >
-                      Those already replayed stay in the queue. The rest remain dead letters.
-                    </ConfirmButton>
-                  ),
+      <Table<Redrive>
+        label="Bulk replays"
+        rowId={(r) => r.id}
+        rows={mapQuery(query, ({ redrives }) => redrives.filter((r, i) => i < recentShown || r.state === 'running'))}
+        columns={[
+          { title: 'Queue', cell: (r) => showName(r.queue) },
+          { title: 'State', kind: 'wrap', cell: (r) => <Status of={r.state} />, note: (r) => r.errorMessage },
+          {
+            title: 'Progress',
+            cell: (r) => <Meter label="Progress" share={shareDone(r.progress)} />,
+            note: (r) => `${count(r.progress.moved)} of ${count(r.progress.matched)} replayed`,
+          },
+          numeric('Failed', (r) => r.progress.failed),
+          { title: 'Started', cell: (r) => <Time at={r.createdAt} /> },
+          actions(
+            (r) =>
+              can('admin') &&
+              r.state === 'running' && (
+                <ConfirmButton
+                  label="Stop replay"
+                  scope="cluster"
+                  target={{ Queue: r.queue }}
+                  count={plural(r.progress.matched - r.progress.moved, 'dead letter')}
+                  harmless
+                  run={() => api.delete(url + path`/${r.id}`)}
+                  done="Replay stopped"
+                >
+                  Those already replayed stay in the queue. The rest remain dead letters.
+                </ConfirmButton>
               ),
-            ]}
-          />
-        )}
-      </Loaded>
+          ),
+        ]}
+      />
     </Card>
   );
 }

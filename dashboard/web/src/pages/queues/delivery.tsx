@@ -1,21 +1,19 @@
 // Why a group is not advancing: its last poll and ack, and the messages that block its partitions.
-import { live, useQuery } from '../../api/query';
+import { live, mapQuery, useQuery } from '../../api/query';
 import { groupLabel, type BlockedPartition, type Delivery, type Group, type Job } from '../../api/queues';
 import { count, duration, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, withQuery } from '../../lib/router';
-import { Loaded } from '../../ui/feedback';
 import { Card } from '../../ui/layout';
 import { numeric, Table, type Column } from '../../ui/table';
 import { Ago, Badge, Status, Time } from '../../ui/values';
 
-export const groupHref = (group: string, queue: string) => href('groups/detail', { group, queue });
+export const GroupLink = ({ group, queue }: { group: string; queue: string }) => (
+  <a href={href('groups/detail', { group, queue })}>{groupLabel(group)}</a>
+);
 
 export const jobsHref = (queue: string, group?: string, state?: string) =>
   href('queues/detail', { queue, group, state });
-
-/** A failed job is running again while none waits for a retry. */
-const failuresHref = (g: Group) => jobsHref(g.queue, g.name, g.retrying ? 'retrying' : 'running');
 
 /** The offset is text, because `href` leaves out a zero. */
 export const messageHref = (m: { partitionId: string; offset: number }) =>
@@ -36,7 +34,7 @@ function GroupState({ of }: { of: Group }) {
       <Status of={stateOf(of)} />
       {!!of.retrying && (
         <small>
-          <a href={failuresHref(of)}>{count(of.retrying)} retrying</a>
+          <a href={jobsHref(of.queue, of.name, 'retrying')}>{count(of.retrying)} retrying</a>
         </small>
       )}
       {of.kafka && (
@@ -107,32 +105,26 @@ export function BlockedPartitions({ queue, group }: { queue: string; group?: str
           : 'Later jobs wait until this one is acknowledged or dead-lettered'
       }
     >
-      <Loaded query={query}>
-        {({ partitions }) => (
-          <Table<BlockedPartition>
-            label="Blocked partitions"
-            rowId={(p) => [p.partitionId, p.consumerGroup]}
-            rows={partitions}
-            columns={[
-              {
-                title: 'Job',
-                cell: (b) => (
-                  <>
-                    <a href={messageHref(b)}>
-                      Offset {b.offset} in {showName(b.partition)}
-                    </a>
-                    {!group && <small>for {groupLabel(b.consumerGroup)}</small>}
-                  </>
-                ),
-              },
-              numeric('Attempts', (b) => b.deliveries),
-              { title: 'Last error', kind: 'wrap', cell: (b) => <LastError of={b} /> },
-              { title: 'Next attempt', cell: (b) => <NextAttempt of={b} /> },
-              numeric('Backlog', (b) => b.lagMessages),
-            ]}
-          />
-        )}
-      </Loaded>
+      <Table<BlockedPartition>
+        label="Blocked partitions"
+        rowId={(p) => [p.partitionId, p.consumerGroup]}
+        rows={mapQuery(query, (list) => list.partitions)}
+        columns={[
+          {
+            title: 'Job',
+            cell: (b) => (
+              <a href={messageHref(b)}>
+                Offset {b.offset} in {showName(b.partition)}
+              </a>
+            ),
+            note: (b) => !group && `for ${groupLabel(b.consumerGroup)}`,
+          },
+          numeric('Attempts', (b) => b.deliveries),
+          { title: 'Last error', kind: 'wrap', cell: (b) => <LastError of={b} /> },
+          { title: 'Next attempt', cell: (b) => <NextAttempt of={b} /> },
+          numeric('Backlog', (b) => b.lagMessages),
+        ]}
+      />
     </Card>
   );
 }

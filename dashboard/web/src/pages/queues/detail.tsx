@@ -10,7 +10,7 @@ import { href, navigate, useParams, withQuery } from '../../lib/router';
 import { Confirm, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Card, Page, Segmented, Stat } from '../../ui/layout';
-import { actions, numeric, SearchTable } from '../../ui/table';
+import { actions, linked, numeric, SearchTable } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { Backlog, Throughput } from './charts';
 import { BlockedPartitions } from './delivery';
@@ -117,13 +117,7 @@ function Partitions({ detail: { name: queue, partitions, partitionCount = 0 } }:
         text={(p) => p.name}
         empty={<Empty title="No partitions yet">A partition is created by its first message.</Empty>}
         columns={[
-          {
-            title: 'Partition',
-            value: (p) => p.name,
-            cell: (p) => (
-              <a href={href('queues/detail', { queue, partition: p.name, state: 'all' })}>{showName(p.name)}</a>
-            ),
-          },
+          linked('Partition', 'name', (p) => href('queues/detail', { queue, partition: p.name, state: 'all' })),
           numeric('Backlog', (p) => p.stats.pending),
           numeric('Running', (p) => p.stats.processing),
           numeric('Dead letters', (p) => p.stats.deadLetter),

@@ -1,6 +1,6 @@
 import { api } from '../../api/client';
 import { path } from '../../api/http';
-import { useSizedQuery } from '../../api/query';
+import { mapQuery, useSizedQuery } from '../../api/query';
 import { groupLabel } from '../../api/queues';
 import { can } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
@@ -10,7 +10,7 @@ import { Confirm, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
-import { actions, numeric, SearchTable } from '../../ui/table';
+import { actions, linked, numeric, SearchTable } from '../../ui/table';
 import { Badge } from '../../ui/values';
 
 const numericOptions = [
@@ -53,43 +53,35 @@ export function EphemeralQueues() {
       }
     >
       <Card>
-        <Loaded query={query}>
-          {({ queues }) => (
-            <SearchTable<Queue>
-              label="Ephemeral queues"
-              rowId={(q) => q.queue}
-              rows={queues}
-              text={(q) => q.queue}
-              empty={
-                <Empty title="No ephemeral queues yet" guide="/docs/guides/ephemeral">
-                  The first push or pop creates one.
-                </Empty>
-              }
-              columns={[
-                {
-                  title: 'Queue',
-                  value: (q) => q.queue,
-                  cell: (q) => <a href={href('ephemeral/detail', { queue: q.queue })}>{showName(q.queue)}</a>,
-                },
-                { title: 'Tier', value: (q) => q.tier, cell: (q) => <Badge>{sentence(q.tier)}</Badge> },
-                numeric('Messages', (q) => q.depth),
-                numeric('Size', (q) => q.bytes, bytes),
-                numeric('Groups', (q) => q.groups),
-                numeric('Evicted', (q) => q.drops.bounds),
-                numeric('Expired', (q) => q.drops.ttl),
-                numeric('Failed', (q) => q.drops.retry),
-                actions(
-                  (q) =>
-                    can('admin') && (
-                      <Opens label="Configure">
-                        <Configure existing={q} />
-                      </Opens>
-                    ),
+        <SearchTable<Queue>
+          label="Ephemeral queues"
+          rowId={(q) => q.queue}
+          rows={mapQuery(query, (list) => list.queues)}
+          text={(q) => q.queue}
+          empty={
+            <Empty title="No ephemeral queues yet" guide="/docs/guides/ephemeral">
+              The first push or pop creates one.
+            </Empty>
+          }
+          columns={[
+            linked('Queue', 'queue', ({ queue }) => href('ephemeral/detail', { queue })),
+            { title: 'Tier', value: (q) => q.tier, cell: (q) => <Badge>{sentence(q.tier)}</Badge> },
+            numeric('Messages', (q) => q.depth),
+            numeric('Size', (q) => q.bytes, bytes),
+            numeric('Groups', (q) => q.groups),
+            numeric('Evicted', (q) => q.drops.bounds),
+            numeric('Expired', (q) => q.drops.ttl),
+            numeric('Failed', (q) => q.drops.retry),
+            actions(
+              (q) =>
+                can('admin') && (
+                  <Opens label="Configure">
+                    <Configure existing={q} />
+                  </Opens>
                 ),
-              ]}
-            />
-          )}
-        </Loaded>
+            ),
+          ]}
+        />
       </Card>
     </Page>
   );

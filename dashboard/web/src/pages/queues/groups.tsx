@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
-import { useSizedQuery } from '../../api/query';
+import { mapQuery, useSizedQuery } from '../../api/query';
 import { groupLabel, groupName, listedPartitions, type Cursor, type Group } from '../../api/queues';
 import { can } from '../../api/session';
 import { ago, count, duration, plural, sum } from '../../lib/format';
@@ -13,7 +13,7 @@ import { Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable, Table, type Column } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
-import { BlockedPartitions, groupColumns, groupHref, jobsHref } from './delivery';
+import { BlockedPartitions, groupColumns, GroupLink, jobsHref } from './delivery';
 import { nameFilter } from './job-actions';
 import { QueueLink } from './list';
 import { PauseOrResume, ScrapeHelp } from './workers';
@@ -24,7 +24,7 @@ export const useGroups = () =>
 const nameColumn: Column<Group> = {
   title: 'Group',
   value: (g) => g.name,
-  cell: (g) => <a href={groupHref(g.name, g.queue)}>{groupLabel(g.name)}</a>,
+  cell: (g) => <GroupLink group={g.name} queue={g.queue} />,
 };
 
 const groupsShown = 10;
@@ -38,17 +38,13 @@ export function QueueGroups({ queue }: { queue: string }) {
       title="Consumer groups"
       actions={groups.length > groupsShown && <a href={href('groups', { q: queue })}>All {count(groups.length)}</a>}
     >
-      <Loaded query={query}>
-        {() => (
-          <Table<Group>
-            label="Consumer groups"
-            rowId={(g) => g.name}
-            rows={groups.slice(0, groupsShown)}
-            empty={<Notice>Nothing has polled this queue yet.</Notice>}
-            columns={[nameColumn, ...groupColumns]}
-          />
-        )}
-      </Loaded>
+      <Table<Group>
+        label="Consumer groups"
+        rowId={(g) => g.name}
+        rows={mapQuery(query, () => groups.slice(0, groupsShown))}
+        empty={<Notice>Nothing has polled this queue yet.</Notice>}
+        columns={[nameColumn, ...groupColumns]}
+      />
     </Card>
   );
 }
@@ -57,26 +53,22 @@ export function Groups() {
   return (
     <Page title="Consumer groups" about="Each group reads a queue at its own pace." actions={<ScrapeHelp />}>
       <Card>
-        <Loaded query={useGroups()}>
-          {(groups) => (
-            <SearchTable<Group>
-              label="Groups"
-              rowId={(g) => [g.queue, g.name]}
-              rows={groups}
-              text={(g) => `${groupLabel(g.name)} ${g.queue}`}
-              empty={
-                <Empty title="No consumer groups yet" guide="/docs/guides/consume">
-                  A group appears when it first polls a queue.
-                </Empty>
-              }
-              columns={[
-                nameColumn,
-                { title: 'Queue', value: (g) => g.queue, cell: (g) => showName(g.queue) },
-                ...groupColumns,
-              ]}
-            />
-          )}
-        </Loaded>
+        <SearchTable<Group>
+          label="Groups"
+          rowId={(g) => [g.queue, g.name]}
+          rows={useGroups()}
+          text={(g) => `${groupLabel(g.name)} ${g.queue}`}
+          empty={
+            <Empty title="No consumer groups yet" guide="/docs/guides/consume">
+              A group appears when it first polls a queue.
+            </Empty>
+          }
+          columns={[
+            nameColumn,
+            { title: 'Queue', value: (g) => g.queue, cell: (g) => showName(g.queue) },
+            ...groupColumns,
+          ]}
+        />
       </Card>
     </Page>
   );

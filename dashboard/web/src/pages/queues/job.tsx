@@ -1,7 +1,7 @@
 // The page of one message, with its job in each consumer group.
 import { path } from '../../api/http';
 import { live, useQuery } from '../../api/query';
-import { groupLabel, type Message, type QueueDetail, type TraceEvent } from '../../api/queues';
+import { type Message, type QueueDetail, type TraceEvent } from '../../api/queues';
 import { can, standalone } from '../../api/session';
 import { count } from '../../lib/format';
 import { showName } from '../../lib/names';
@@ -12,7 +12,7 @@ import { Card, Facts, Page } from '../../ui/layout';
 import { actions, Table } from '../../ui/table';
 import { Status, Time } from '../../ui/values';
 import { ReplayButton } from './dead-letters';
-import { CopyLink, groupHref, LastError, NextAttempt } from './delivery';
+import { CopyLink, GroupLink, LastError, NextAttempt } from './delivery';
 import { CancelJob, DeadLetterMessage, RetryNow } from './job-actions';
 import { QueueLink } from './list';
 import { PayloadView, whyHidden } from './payload';
@@ -141,7 +141,7 @@ function Deliveries({ of: message }: { of: Message }) {
         rows={message.consumerGroups ?? []}
         empty={<Notice>No group has polled this partition yet.</Notice>}
         columns={[
-          { title: 'Group', cell: (g) => <a href={groupHref(g.name, message.queue)}>{groupLabel(g.name)}</a> },
+          { title: 'Group', cell: (g) => <GroupLink group={g.name} queue={message.queue} /> },
           { title: 'Attempts', kind: 'numeric', cell: (g) => (g.consumed ? '–' : count(g.deliveries)) },
           { title: 'Last error', kind: 'wrap', cell: (g) => <LastError of={g} /> },
           {

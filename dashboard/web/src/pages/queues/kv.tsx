@@ -1,5 +1,5 @@
 import { Database } from 'lucide-preact';
-import { fetchEntry, fetchKeys, run, type Entry, type KeyPage, type Namespace } from '../../api/kv';
+import { fetchEntry, fetchKeys, run, type Entry, type Namespace } from '../../api/kv';
 import { useQuery } from '../../api/query';
 import { can } from '../../api/session';
 import { bytes } from '../../lib/format';
@@ -10,7 +10,8 @@ import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
-import { actions, CursorPages, NoMatches, numeric, Table } from '../../ui/table';
+import { ListTable } from '../../ui/list';
+import { actions, NoMatches, numeric } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
 
 export function KeyValue() {
@@ -39,62 +40,49 @@ export function KeyValue() {
 }
 
 const Namespaces = () => (
-  <CursorPages<{ namespaces: Namespace[]; nextAfter?: string }>
+  <ListTable<Namespace>
+    label="Namespaces"
+    rowId={(n) => n.namespace}
     url="/api/v1/resources/kv/namespaces"
+    field="namespaces"
     limit={null}
-    param="after"
-    next={(page) => page.nextAfter}
-  >
-    {(page) => (
-      <Table<Namespace>
-        label="Namespaces"
-        rowId={(n) => n.namespace}
-        rows={page.namespaces}
-        empty={
-          <Empty icon={Database} title="No keys yet" guide="/docs/guides/kv">
-            Applications write them with <code>POST /api/v1/kv</code>, if the plan includes the key-value store.
-          </Empty>
-        }
-        columns={[
-          { title: 'Namespace', cell: ({ namespace }) => <a href={href('kv', { namespace })}>{namespace}</a> },
-          numeric('Keys', (n) => n.keys),
-          numeric('Size', (n) => n.bytes, bytes),
-        ]}
-      />
-    )}
-  </CursorPages>
+    empty={
+      <Empty icon={Database} title="No keys yet" guide="/docs/guides/kv">
+        Applications write them with <code>POST /api/v1/kv</code>, if the plan includes the key-value store.
+      </Empty>
+    }
+    columns={[
+      { title: 'Namespace', cell: ({ namespace }) => <a href={href('kv', { namespace })}>{namespace}</a> },
+      numeric('Keys', (n) => n.keys),
+      numeric('Size', (n) => n.bytes, bytes),
+    ]}
+  />
 );
 
 const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
-  <CursorPages<KeyPage>
+  <ListTable<Entry>
+    label="Keys"
+    rowId={(e) => e.key}
+
     url={withQuery('keys', { namespace: ns, prefix })}
     fetcher={fetchKeys}
-    param="after"
-    next={(page) => page.nextAfter}
-  >
-    {(page) => (
-      <Table<Entry>
-        label="Keys"
-        rowId={(e) => e.key}
-        rows={page.rows}
-        empty={<NoMatches />}
-        columns={[
-          { title: 'Key', cell: (e) => <code>{showName(e.key)}</code> },
-          { title: 'Version', cell: (e) => e.version },
-          { title: 'Updated', cell: (e) => <Time at={e.updatedAt} /> },
-          { title: 'Expires', cell: (e) => <Time at={e.expiresAt} absent="Never" /> },
-          actions((e) => (
-            <>
-              <Opens label="Inspect">
-                <Inspect ns={ns} name={e.key} />
-              </Opens>
-              {can('producer') && <DeleteKey ns={ns} entry={e} />}
-            </>
-          )),
-        ]}
-      />
-    )}
-  </CursorPages>
+    field="rows"
+    empty={<NoMatches />}
+    columns={[
+      { title: 'Key', cell: (e) => <code>{showName(e.key)}</code> },
+      { title: 'Version', cell: (e) => e.version },
+      { title: 'Updated', cell: (e) => <Time at={e.updatedAt} /> },
+      { title: 'Expires', cell: (e) => <Time at={e.expiresAt} absent="Never" /> },
+      actions((e) => (
+        <>
+          <Opens label="Inspect">
+            <Inspect ns={ns} name={e.key} />
+          </Opens>
+          {can('producer') && <DeleteKey ns={ns} entry={e} />}
+        </>
+      )),
+    ]}
+  />
 );
 
 function Inspect({ ns, name }: { ns: string; name: string }) {

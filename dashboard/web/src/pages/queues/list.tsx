@@ -1,13 +1,13 @@
 import { api } from '../../api/client';
 import { invalid } from '../../api/http';
-import { slow, useQuery, useSizedQuery } from '../../api/query';
+import { mapQuery, slow, useQuery, useSizedQuery } from '../../api/query';
 import type { QueueSummary } from '../../api/queues';
 import { can } from '../../api/session';
 import { bytes, count, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, withQuery } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
-import { Empty, Loaded } from '../../ui/feedback';
+import { Empty } from '../../ui/feedback';
 import { Checkbox, Input, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { numeric, SearchTable, type Column } from '../../ui/table';
@@ -73,46 +73,38 @@ export function Queues() {
       }
     >
       <Card>
-        <Loaded query={query}>
-          {({ queues }) => (
-            <SearchTable<QueueSummary>
-              label="Queues"
-              rowId={(q) => q.name}
-              rows={queues}
-              text={(q) => `${q.name} ${q.namespace} ${q.task}`}
-              empty={<NoQueues />}
-              columns={[
-                {
-                  title: 'Queue',
-                  value: (q) => q.name,
-                  cell: (q) => (
-                    <>
-                      <QueueLink queue={q.name} />
-                      {q.namespace && <small>{showName(q.namespace)}</small>}
-                    </>
-                  ),
-                },
-                rate('Pushed/s', 'pushPerSecond'),
-                rate('Delivered/s', 'popPerSecond'),
-                numeric('Backlog', (q) => q.messages.pending),
-                numeric('Running', (q) => q.messages.processing),
-                {
-                  ...numeric('Dead letters', (q) => q.messages.deadLetter),
-                  cell: ({ name, messages: { deadLetter } }) =>
-                    deadLetter ? <a href={href('dead-letters', { queue: name })}>{count(deadLetter)}</a> : deadLetter,
-                },
-                numeric(
-                  'Delayed',
-                  (q) => q.messages.delayed ?? -1,
-                  (n) => (n < 0 ? '–' : count(n)),
-                ),
-                numeric('Partitions', (q) => q.partitions),
-                numeric('Stored', (q) => q.messages.total),
-                numeric('Size', (q) => q.retainedBytes, bytes),
-              ]}
-            />
-          )}
-        </Loaded>
+        <SearchTable<QueueSummary>
+          label="Queues"
+          rowId={(q) => q.name}
+          rows={mapQuery(query, (list) => list.queues)}
+          text={(q) => `${q.name} ${q.namespace} ${q.task}`}
+          empty={<NoQueues />}
+          columns={[
+            {
+              title: 'Queue',
+              value: (q) => q.name,
+              cell: (q) => <QueueLink queue={q.name} />,
+              note: (q) => q.namespace && showName(q.namespace),
+            },
+            rate('Pushed/s', 'pushPerSecond'),
+            rate('Delivered/s', 'popPerSecond'),
+            numeric('Backlog', (q) => q.messages.pending),
+            numeric('Running', (q) => q.messages.processing),
+            {
+              ...numeric('Dead letters', (q) => q.messages.deadLetter),
+              cell: ({ name, messages: { deadLetter } }) =>
+                deadLetter ? <a href={href('dead-letters', { queue: name })}>{count(deadLetter)}</a> : deadLetter,
+            },
+            numeric(
+              'Delayed',
+              (q) => q.messages.delayed ?? -1,
+              (n) => (n < 0 ? '–' : count(n)),
+            ),
+            numeric('Partitions', (q) => q.partitions),
+            numeric('Stored', (q) => q.messages.total),
+            numeric('Size', (q) => q.retainedBytes, bytes),
+          ]}
+        />
       </Card>
     </Page>
   );

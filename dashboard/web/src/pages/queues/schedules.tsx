@@ -2,7 +2,7 @@ import { CalendarClock } from 'lucide-preact';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { live, useQuery } from '../../api/query';
-import type { Schedule, SchedulePage } from '../../api/schedules';
+import type { Schedule } from '../../api/schedules';
 import { can, standalone } from '../../api/session';
 import { sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
@@ -10,7 +10,8 @@ import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
-import { actions, CursorPages, Table } from '../../ui/table';
+import { ListTable } from '../../ui/list';
+import { actions } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
 import { PayloadView } from './payload';
 import { Timers } from './timers';
@@ -38,41 +39,27 @@ function Schedules() {
         )
       }
     >
-      <CursorPages<SchedulePage>
+      <ListTable<Schedule>
+        label="Schedules"
+        rowId={(s) => s.name}
+
         url="/api/v1/schedules"
         interval={live}
-        param="after"
-        next={(page) => page.nextAfter ?? undefined}
-      >
-        {(page) => (
-          <Table<Schedule>
-            label="Schedules"
-            rowId={(s) => s.name}
-            rows={page.schedules}
-            empty={
-              <Empty icon={CalendarClock} title="No schedules" guide="/docs/guides/schedules">
-                A schedule starts recurring work, such as a nightly report.
-              </Empty>
-            }
-            columns={[
-              { title: 'Name', cell: (s) => <code>{showName(s.name)}</code> },
-              { title: 'Queue', cell: (s) => showName(s.queue) },
-              {
-                title: 'Cron',
-                cell: (s) => (
-                  <>
-                    <code>{s.cron}</code>
-                    <small>{s.timezone}</small>
-                  </>
-                ),
-              },
-              { title: 'Next', cell: (s) => (s.paused ? <Status of="paused" /> : <Time at={s.nextTimes[0]} />) },
-              { title: 'Last result', cell: (s) => <LastResult of={s} /> },
-              actions((s) => <Actions of={s} />),
-            ]}
-          />
-        )}
-      </CursorPages>
+        field="schedules"
+        empty={
+          <Empty icon={CalendarClock} title="No schedules" guide="/docs/guides/schedules">
+            A schedule starts recurring work, such as a nightly report.
+          </Empty>
+        }
+        columns={[
+          { title: 'Name', cell: (s) => <code>{showName(s.name)}</code> },
+          { title: 'Queue', cell: (s) => showName(s.queue) },
+          { title: 'Cron', cell: (s) => <code>{s.cron}</code>, note: (s) => s.timezone },
+          { title: 'Next', cell: (s) => (s.paused ? <Status of="paused" /> : <Time at={s.nextTimes[0]} />) },
+          { title: 'Last result', cell: (s) => <LastResult of={s} /> },
+          actions((s) => <Actions of={s} />),
+        ]}
+      />
     </Card>
   );
 }

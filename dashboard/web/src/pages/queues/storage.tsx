@@ -2,8 +2,8 @@
 import { api } from '../../api/client';
 import type { EffectiveLimits } from '../../api/control';
 import { path } from '../../api/http';
-import { slow, useQuery } from '../../api/query';
-import { groupLabel, type QueueDetail, type QueueSummary } from '../../api/queues';
+import { mapQuery, slow, useQuery } from '../../api/query';
+import { type QueueDetail, type QueueSummary } from '../../api/queues';
 import { can, standalone } from '../../api/session';
 import { bytes, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
@@ -13,7 +13,7 @@ import { Loaded } from '../../ui/feedback';
 import { AmountInput, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { numeric, Table } from '../../ui/table';
-import { groupHref } from './delivery';
+import { GroupLink } from './delivery';
 import { previewRetention } from './retention-preview';
 
 interface Holder {
@@ -105,26 +105,18 @@ export function QueueStorage({ queue, title = 'Storage' }: { queue: string; titl
         )
       }
     >
-      <Loaded query={query}>
-        {({ heldBy }) =>
-          heldBy.length > 0 && (
-            <Table<Holder>
-              label={`${title} by group`}
-              rowId={(h) => h.group}
-              rows={heldBy}
-              columns={[
-                {
-                  title: 'Held by group',
-                  cell: ({ group }) => <a href={groupHref(group, queue)}>{groupLabel(group)}</a>,
-                },
-                numeric('Messages from its oldest unfinished one', (h) => h.messages),
-                numeric('Partitions', (h) => h.partitions),
-                numeric('Estimated size', (h) => h.bytes, bytes),
-              ]}
-            />
-          )
-        }
-      </Loaded>
+      <Table<Holder>
+        label={`${title} by group`}
+        rowId={(h) => h.group}
+        rows={mapQuery(query, (storage) => storage.heldBy)}
+        empty=""
+        columns={[
+          { title: 'Held by group', cell: (h) => <GroupLink group={h.group} queue={queue} /> },
+          numeric('Messages from its oldest unfinished one', (h) => h.messages),
+          numeric('Partitions', (h) => h.partitions),
+          numeric('Estimated size', (h) => h.bytes, bytes),
+        ]}
+      />
     </Card>
   );
 }

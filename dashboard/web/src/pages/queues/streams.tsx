@@ -8,7 +8,8 @@ import { here, href, navigate, useParams, withQuery } from '../../lib/router';
 import { Confirm, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Card, Facts, Page } from '../../ui/layout';
-import { CursorPages, numeric, pageSize, SearchTable, Table } from '../../ui/table';
+import { ListTable } from '../../ui/list';
+import { linked, numeric, pageSize, SearchTable } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { QueueLink } from './list';
 
@@ -23,16 +24,10 @@ interface StreamQuery {
   last_write_at: string | null;
 }
 
-interface PartitionPage {
-  partitions: { partition_id: string; partition: string; queue: string }[];
-  next: string | null;
-}
+type StatePartition = Record<'partition_id' | 'partition' | 'queue', string>;
 
-interface StatePage {
-  /** `value` is JSON text. */
-  rows: { key: string; value: string; updated_at: string }[];
-  next: string | null;
-}
+/** `value` is JSON text. */
+type StateRow = Record<'key' | 'value' | 'updated_at', string>;
 
 async function loadQueries(url: string, signal: AbortSignal) {
   const limit = 1000;
@@ -56,33 +51,25 @@ export function Streams() {
   return (
     <Page title="Streams" about="Queries that read a queue, keep state and write results exactly once.">
       <Card>
-        <Loaded query={useQueries()}>
-          {(queries) => (
-            <SearchTable<StreamQuery>
-              label="Queries"
-              rowId={(q) => q.query_id}
-              rows={queries}
-              text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
-              empty={
-                <Empty title="No stream queries yet" guide="/docs/guides/streams">
-                  A query appears when its runner first starts.
-                </Empty>
-              }
-              columns={[
-                {
-                  title: 'Query',
-                  value: (q) => q.name,
-                  cell: (q) => <a href={href('streams/detail', { name: q.name })}>{showName(q.name)}</a>,
-                },
-                { title: 'Source', cell: (q) => q.source_queue },
-                { title: 'Sink', cell: (q) => q.sink_queue || '–' },
-                numeric('State keys', (q) => q.state_keys),
-                numeric('State size', (q) => q.state_bytes, bytes),
-                { title: 'Last write', cell: (q) => <Time at={q.last_write_at} /> },
-              ]}
-            />
-          )}
-        </Loaded>
+        <SearchTable<StreamQuery>
+          label="Queries"
+          rowId={(q) => q.query_id}
+          rows={useQueries()}
+          text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
+          empty={
+            <Empty title="No stream queries yet" guide="/docs/guides/streams">
+              A query appears when its runner first starts.
+            </Empty>
+          }
+          columns={[
+            linked('Query', 'name', ({ name }) => href('streams/detail', { name })),
+            { title: 'Source', cell: (q) => q.source_queue },
+            { title: 'Sink', cell: (q) => q.sink_queue || '–' },
+            numeric('State keys', (q) => q.state_keys),
+            numeric('State size', (q) => q.state_bytes, bytes),
+            { title: 'Last write', cell: (q) => <Time at={q.last_write_at} /> },
+          ]}
+        />
       </Card>
     </Page>
   );
@@ -156,22 +143,18 @@ function Details({ query }: { query: StreamQuery }) {
 
 function Partitions({ url }: { url: string }) {
   return (
-    <CursorPages<PartitionPage> url={url} fetcher={readState} interval={slow} param="after" next={(p) => p.next}>
-      {(page) => (
-        <Table
-          label="Partitions"
-          rowId={(p) => p.partition_id}
-          rows={page.partitions}
-          columns={[
-            {
-              title: 'Partition',
-              cell: ({ partition_id, partition }) => <a href={here({ partition_id, partition })}>{partition}</a>,
-            },
-            { title: 'Queue', cell: (p) => showName(p.queue) },
-          ]}
-        />
-      )}
-    </CursorPages>
+    <ListTable<StatePartition>
+      label="Partitions"
+      rowId={(p) => p.partition_id}
+      url={url}
+      fetcher={readState}
+      interval={slow}
+      field="partitions"
+      columns={[
+        linked('Partition', 'partition', ({ partition_id, partition }) => here({ partition_id, partition })),
+        { title: 'Queue', cell: (p) => showName(p.queue) },
+      ]}
+    />
   );
 }
 
@@ -180,20 +163,19 @@ const shorten = (text: string) => (text.length > maxShownLength ? `${text.slice(
 
 function State({ url }: { url: string }) {
   return (
-    <CursorPages<StatePage> url={url} fetcher={readState} interval={live} param="after" next={(p) => p.next}>
-      {(page) => (
-        <Table
-          label="State"
-          rowId={(r) => r.key}
-          rows={page.rows}
-          columns={[
-            // Quoting shows the control character that SDKs put between the parts of a key.
-            { title: 'Key', kind: 'wrap', cell: (r) => <code>{JSON.stringify(r.key)}</code> },
-            { title: 'Value', kind: 'wrap', cell: (r) => <code>{shorten(r.value)}</code> },
-            { title: 'Updated', cell: (r) => <Time at={r.updated_at} /> },
-          ]}
-        />
-      )}
-    </CursorPages>
+    <ListTable<StateRow>
+      label="State"
+      rowId={(r) => r.key}
+      url={url}
+      fetcher={readState}
+      interval={live}
+      field="rows"
+      columns={[
+        // Quoting shows the control character that SDKs put between the parts of a key.
+        { title: 'Key', kind: 'wrap', cell: (r) => <code>{JSON.stringify(r.key)}</code> },
+        { title: 'Value', kind: 'wrap', cell: (r) => <code>{shorten(r.value)}</code> },
+        { title: 'Updated', cell: (r) => <Time at={r.updated_at} /> },
+      ]}
+    />
   );
 }

@@ -2,7 +2,7 @@ import { AlarmClock } from 'lucide-preact';
 import { useEffect } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
-import { live, slow, useQuery } from '../../api/query';
+import { live, mapQuery, slow, useQuery } from '../../api/query';
 import type { Payload } from '../../api/queues';
 import { can } from '../../api/session';
 import { count, plural } from '../../lib/format';
@@ -12,7 +12,8 @@ import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts } from '../../ui/layout';
-import { actions, CursorPages, numeric, SearchTable, Table } from '../../ui/table';
+import { ListTable } from '../../ui/list';
+import { actions, linked, numeric, SearchTable } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { PayloadView } from './payload';
 import { HeadersField, readHeaders } from './push';
@@ -48,28 +49,20 @@ function TimerQueues() {
     if (only && !document.querySelector('dialog, main input:focus')) setParams({ queue: only });
   }, [only]);
   return (
-    <Loaded query={query}>
-      {({ queues }) => (
-        <SearchTable<TimerQueue>
-          label="Queues with timers"
-          rowId={(q) => q.queue}
-          rows={queues}
-          empty={
-            <Empty icon={AlarmClock} title="No pending timers" guide="/docs/guides/timers">
-              A timer is listed until it fires or is cancelled.
-            </Empty>
-          }
-          columns={[
-            {
-              title: 'Queue',
-              value: (q) => q.queue,
-              cell: (q) => <a href={href('timers', { queue: q.queue })}>{showName(q.queue)}</a>,
-            },
-            { ...numeric('Pending timers', (q) => q.timers), cell: (q) => count(q.timers) + (q.more ? '+' : '') },
-          ]}
-        />
-      )}
-    </Loaded>
+    <SearchTable<TimerQueue>
+      label="Queues with timers"
+      rowId={(q) => q.queue}
+      rows={mapQuery(query, (list) => list.queues)}
+      empty={
+        <Empty icon={AlarmClock} title="No pending timers" guide="/docs/guides/timers">
+          A timer is listed until it fires or is cancelled.
+        </Empty>
+      }
+      columns={[
+        linked('Queue', 'queue', ({ queue }) => href('timers', { queue })),
+        { ...numeric('Pending timers', (q) => q.timers), cell: (q) => count(q.timers) + (q.more ? '+' : '') },
+      ]}
+    />
   );
 }
 
@@ -108,55 +101,49 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
   return (
     <>
       {matching.data && <Notice>{plural(matching.data.count, 'timer')} with this prefix</Notice>}
-      <CursorPages<{ rows: Timer[]; nextAfter: string | null }>
+      <ListTable<Timer>
+        label="Timers"
+        rowId={(t) => t.timerKey}
+
         url={withQuery(url, { prefix })}
         interval={live}
-        param="after"
-        next={(page) => page.nextAfter ?? undefined}
-      >
-        {(page) => (
-          <Table<Timer>
-            label="Timers"
-            rowId={(t) => t.timerKey}
-            rows={page.rows}
-            empty={
-              <Unmatched>
-                <Empty
-                  icon={AlarmClock}
-                  title={`No pending timers ${prefix ? 'with this prefix ' : ''}in ${showName(queue)}`}
+        field="rows"
+        empty={
+          <Unmatched>
+            <Empty
+              icon={AlarmClock}
+              title={`No pending timers ${prefix ? 'with this prefix ' : ''}in ${showName(queue)}`}
+            >
+              <a href={href('timers')}>Show the queues that have timers</a>
+            </Empty>
+          </Unmatched>
+        }
+        columns={[
+          { title: 'Key', cell: (t) => <code>{showName(t.timerKey)}</code> },
+          { title: 'Partition', cell: (t) => showName(t.partition) },
+          { title: 'Due', cell: (t) => <Time at={t.deliverAt} /> },
+          actions((t) => (
+            <>
+              <Opens label="Inspect">
+                <Inspect timer={t} />
+              </Opens>
+              {can('producer') && (
+                <ConfirmButton
+                  label="Cancel timer"
+                  dismiss="Keep timer"
+                  scope="cluster"
+                  target={{ Queue: queue, Timer: t.timerKey }}
+                  count="1 timer"
+                  run={() => cancel(t)}
+                  done="Timer cancelled"
                 >
-                  <a href={href('timers')}>Show the queues that have timers</a>
-                </Empty>
-              </Unmatched>
-            }
-            columns={[
-              { title: 'Key', cell: (t) => <code>{showName(t.timerKey)}</code> },
-              { title: 'Partition', cell: (t) => showName(t.partition) },
-              { title: 'Due', cell: (t) => <Time at={t.deliverAt} /> },
-              actions((t) => (
-                <>
-                  <Opens label="Inspect">
-                    <Inspect timer={t} />
-                  </Opens>
-                  {can('producer') && (
-                    <ConfirmButton
-                      label="Cancel timer"
-                      dismiss="Keep timer"
-                      scope="cluster"
-                      target={{ Queue: queue, Timer: t.timerKey }}
-                      count="1 timer"
-                      run={() => cancel(t)}
-                      done="Timer cancelled"
-                    >
-                      Its message will not be pushed.
-                    </ConfirmButton>
-                  )}
-                </>
-              )),
-            ]}
-          />
-        )}
-      </CursorPages>
+                  Its message will not be pushed.
+                </ConfirmButton>
+              )}
+            </>
+          )),
+        ]}
+      />
     </>
   );
 }
