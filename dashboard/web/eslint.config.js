@@ -25,6 +25,7 @@ export default defineConfig(
         'error',
         ...[
           'JSXAttribute[name.name="danger"]',
+          'JSXOpeningElement[name.name="FormButton"] Literal[value="danger"]',
           'JSXElement:has(> JSXOpeningElement:has(Literal[value="danger"])) > JSXElement[openingElement.name.name=/^(Form|FreshLogin)?Dialog$/]',
           'Program:not(:has(JSXIdentifier[name=/^Confirm(Button)?$/])) MemberExpression[object.name="api"][property.name="delete"]',
         ].map((selector) => ({ selector, message: 'Use Confirm or ConfirmButton for a destructive action.' })),

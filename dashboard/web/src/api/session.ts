@@ -32,7 +32,11 @@ export function hasOnlyBilling() {
   return !!me?.billing && !me.is_operator && !me.clusters.length;
 }
 
+export const onOperatorPage = () => route.get().page.split('/')[0] === 'admin';
+
+export type Role = 'admin' | 'producer' | 'consumer';
+
 /** Decides which controls are shown. The servers enforce the rights. */
-export function can(role: 'admin' | 'producer' | 'consumer'): boolean {
+export function can(role: Role): boolean {
   return standalone || !!currentCluster()?.roles.some((r) => r === role || r === 'admin');
 }

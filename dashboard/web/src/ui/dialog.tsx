@@ -2,7 +2,7 @@ import { Plus, X } from 'lucide-preact';
 import { Fragment, type RenderableProps, type VNode } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { refresh, type Query } from '../api/query';
-import { currentCluster, session, standalone } from '../api/session';
+import { can, currentCluster, onOperatorPage, session, standalone, type Role } from '../api/session';
 import { showName } from '../lib/names';
 import { route } from '../lib/router';
 import { Store, useStore } from '../lib/store';
@@ -24,16 +24,16 @@ export function DialogHost() {
   return <div>{useStore(current)}</div>;
 }
 
-/** A button that opens its child, a dialog. */
-export function Opens({
-  label,
-  kind,
-  children,
-}: {
+interface ButtonProps {
   label: string;
   kind?: 'create' | 'primary' | 'danger';
-  children: VNode;
-}) {
+  /** Hides the button from users without this role. */
+  needs?: Role;
+}
+
+/** A button that opens its child, a dialog. */
+export function Opens({ label, kind, needs, children }: ButtonProps & { children: VNode }) {
+  if (needs && !can(needs)) return null;
   return (
     <button type="button" class={kind === 'create' ? 'primary' : kind} onClick={() => openDialog(children)}>
       {kind === 'create' && <Plus />}
@@ -73,14 +73,7 @@ interface FormDialogProps extends DialogProps, Omit<FormProps, 'onSubmit' | 'sec
   onSubmit: (values: Values) => Promise<string | VNode>;
 }
 
-export function FormDialog({
-  title,
-  wide,
-  dismiss = 'Cancel',
-  onSubmit,
-  children,
-  ...form
-}: RenderableProps<FormDialogProps>) {
+export function FormDialog({ title, wide, dismiss, onSubmit, children, ...form }: RenderableProps<FormDialogProps>) {
   async function submit(values: Values) {
     const self = current.get();
     const result = await onSubmit(values).finally(refresh);
@@ -95,7 +88,7 @@ export function FormDialog({
         onSubmit={submit}
         secondary={
           <button type="button" onClick={closeDialog}>
-            {dismiss}
+            {dismiss ?? 'Cancel'}
           </button>
         }
       >
@@ -104,6 +97,19 @@ export function FormDialog({
     </Dialog>
   );
 }
+
+type FormButtonProps = ButtonProps & Partial<FormDialogProps> & Pick<FormDialogProps, 'onSubmit'>;
+
+/** A button that opens a FormDialog. Its children are the fields. */
+export const FormButton = ({ label, kind, needs, ...dialog }: RenderableProps<FormButtonProps>) => (
+  <Opens label={label} kind={kind} needs={needs}>
+    <FormDialog title={label} submit="Save" {...dialog} />
+  </Opens>
+);
+
+/** The label and look of a button that edits `existing`, or else creates a resource. */
+export const editOrCreate = (noun: string, existing?: object): ButtonProps & DialogProps =>
+  existing ? { label: 'Edit', title: `Edit ${noun}` } : { label: `New ${noun}`, title: `New ${noun}`, kind: 'create' };
 
 /** Names by their labels, such as `{ Queue: 'orders', Partition: 'eu' }`. Those without a value are left out. */
 export type Names = Record<string, string | null | undefined>;
@@ -115,13 +121,13 @@ const scopes = {
   service: () => ({ Service: location.host }),
 } satisfies Record<string, () => Names>;
 
-export type Scope = keyof typeof scopes;
+const scopeOfPage = () => (onOperatorPage() ? 'service' : route.get().page === 'account' ? 'account' : 'cluster');
 
 interface ConfirmProps extends Pick<FormDialogProps, 'title' | 'wide' | 'dismiss' | 'disabled' | 'onSubmit'> {
-  /** Where the action applies: the selected cluster, the user's organization or account, or the whole service. */
-  scope: Scope;
+  /** Where the action applies, if that differs from the subject of the open page. */
+  scope?: keyof typeof scopes;
   /** What it applies to, with every filter. */
-  target: Names;
+  target?: Names;
   /** How much it affects, such as "12 jobs". The button waits for a query, but a failed one does not block it. */
   count: string | Query<string>;
   /** A name that the user must type first, for actions that lose data. */
@@ -136,7 +142,7 @@ interface ConfirmProps extends Pick<FormDialogProps, 'title' | 'wide' | 'dismiss
 
 /** The confirmation of every destructive action. Its children are paragraphs on the consequences, and any fields. */
 export function Confirm({
-  scope,
+  scope = scopeOfPage(),
   target,
   count,
   typed,
@@ -172,8 +178,7 @@ export function Confirm({
   );
 }
 
-interface ConfirmButtonProps extends Omit<ConfirmProps, 'title' | 'count' | 'onSubmit'> {
-  label: string;
+interface ConfirmButtonProps extends Omit<ConfirmProps, 'title' | 'count' | 'onSubmit'>, Omit<ButtonProps, 'kind'> {
   title?: string;
   /** Not a query, because an open dialog keeps its props. To load a count, wrap Confirm in a component. */
   count: string;
@@ -184,7 +189,7 @@ interface ConfirmButtonProps extends Omit<ConfirmProps, 'title' | 'count' | 'onS
 
 /** A button that opens a Confirm. Its children are the text of one paragraph. */
 export const ConfirmButton = ({ label, title, run, done, children, ...rest }: RenderableProps<ConfirmButtonProps>) => (
-  <Opens label={label} kind={rest.harmless ? undefined : 'danger'}>
+  <Opens label={label} needs={rest.needs} kind={rest.harmless ? undefined : 'danger'}>
     <Confirm {...rest} title={title ?? label} onSubmit={() => run().then(() => done)}>
       <p>{children}</p>
     </Confirm>

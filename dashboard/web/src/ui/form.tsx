@@ -51,14 +51,19 @@ export class Values extends FormData {
     return this.text(name) || undefined;
   }
 
+  /** Reads a field with a parser that throws, and reports a failure under the field's label. */
+  parsed<T>(name: string, label: string, parse: (text: string) => T): T {
+    try {
+      return parse(this.text(name));
+    } catch (error) {
+      throw invalid(name, `${label}: ${toApiError(error).message}.`);
+    }
+  }
+
   /** Reads an AmountInput by its kind, and any other field as a count. Null stands for one of its words. */
   amount(name: string) {
     const field = amountFields.get(this.form.elements.namedItem(name) ?? {}) ?? { kind: 'count', label: name };
-    try {
-      return this.text(name) ? readAmount(this.text(name), field) : undefined;
-    } catch (error) {
-      throw invalid(name, `${field.label}: ${toApiError(error).message}.`);
-    }
+    return this.parsed(name, field.label, (text) => (text ? readAmount(text, field) : undefined));
   }
 
   number(name: string) {
@@ -272,35 +277,18 @@ export function Select(props: FieldProps & { options: Record<string, string>; on
   );
 }
 
-export function Checkbox({
-  type = 'checkbox',
-  name,
-  value = 'on',
-  label,
-  hint,
-  initial,
-  onChange,
-}: {
+interface CheckboxProps extends Pick<FieldProps, 'name' | 'label' | 'hint'> {
   type?: 'checkbox' | 'radio';
-  name: string;
   value?: string;
-  label: string;
-  hint?: string;
   initial?: boolean;
-  onChange?: (checked: boolean) => void;
-}) {
+  onChange?: () => void;
+}
+
+export function Checkbox({ label, hint, initial, ...input }: CheckboxProps) {
   const id = useId();
   return (
     <div class="checkbox">
-      <input
-        type={type}
-        id={id}
-        name={name}
-        value={value}
-        defaultChecked={initial}
-        onChange={(e) => onChange?.(e.currentTarget.checked)}
-        aria-describedby={hint && `${id}-hint`}
-      />
+      <input type="checkbox" id={id} {...input} defaultChecked={initial} aria-describedby={hint && `${id}-hint`} />
       <div>
         <label for={id}>{label}</label>
         {hint && <small id={`${id}-hint`}>{hint}</small>}

@@ -6,7 +6,7 @@ import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { href, navigate } from '../../lib/router';
 import { useStore } from '../../lib/store';
-import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormButton } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
 import { Card, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
@@ -46,15 +46,7 @@ export function Account() {
   return (
     <Page title="Your account" about={me.email}>
       {me.has_local_password ? (
-        <Card
-          title="Password"
-          about="Changing it ends your other sessions."
-          actions={
-            <Opens label="Change password">
-              <ChangePassword />
-            </Opens>
-          }
-        />
+        <Card title="Password" about="Changing it ends your other sessions." actions={<ChangePassword />} />
       ) : (
         <Notice>You log in through your identity provider, which manages your password.</Notice>
       )}
@@ -64,8 +56,6 @@ export function Account() {
         actions={
           <ConfirmButton
             label="End other sessions"
-            scope="account"
-            target={{}}
             count="All sessions but this one"
             run={() => api.delete('/auth/sessions')}
             done="Other sessions ended"
@@ -86,7 +76,6 @@ export function Account() {
               ) : (
                 <ConfirmButton
                   label="End session"
-                  scope="account"
                   target={{ Address: s.address, Browser: s.user_agent }}
                   count="1 session"
                   run={() => api.delete(path`/auth/sessions/${s.id}`)}
@@ -134,13 +123,13 @@ function Leave({ tenant, clusters }: { tenant: string; clusters: string[] }) {
 
 function ChangePassword() {
   return (
-    <FormDialog
-      title="Change password"
+    <FormButton
+      label="Change password"
       submit="Change password"
       onSubmit={(values) => api.post('/auth/password', Object.fromEntries(values)).then(() => 'Password changed')}
     >
       <CurrentPassword name="current_password" />
       <NewPassword name="new_password" />
-    </FormDialog>
+    </FormButton>
   );
 }

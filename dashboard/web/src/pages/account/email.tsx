@@ -1,4 +1,3 @@
-import { invalid, toApiError } from '../../api/http';
 import { parseEmail } from '../../lib/email';
 import { Input, type Values } from '../../ui/form';
 
@@ -11,10 +10,6 @@ export const EmailInput = ({ autocomplete = 'off' }: { autocomplete?: 'off' | 'u
 
 /** Reads an address that may get a new account. It is sent as typed, which also finds an account in an older spelling. */
 export function readNewEmail(values: Values) {
-  try {
-    parseEmail(values.text('email'));
-  } catch (error) {
-    throw invalid('email', `Email: ${toApiError(error).message}`);
-  }
+  values.parsed('email', 'Email', parseEmail);
   return values.text('email').trim();
 }

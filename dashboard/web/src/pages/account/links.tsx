@@ -5,7 +5,7 @@ import { api } from '../../api/client';
 import { toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
 import { href, navigate, route } from '../../lib/router';
-import { Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Dialog, FormButton } from '../../ui/dialog';
 import { Loaded, Notice, toast } from '../../ui/feedback';
 import { Form, Input, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
@@ -30,17 +30,15 @@ export function linkResult(email: string, link: Link) {
 
 export function ResetPassword({ url, email, cluster }: { url: string; email: string; cluster?: string }) {
   return (
-    <Opens label="Reset password">
-      <FormDialog
-        title="Reset password"
-        submit="Create link"
-        onSubmit={async () => linkResult(email, await api.post(`${url}/reset`, undefined, cluster))}
-      >
-        <p>
-          Creates a link with which <strong>{email}</strong> can set a new password.
-        </p>
-      </FormDialog>
-    </Opens>
+    <FormButton
+      label="Reset password"
+      submit="Create link"
+      onSubmit={async () => linkResult(email, await api.post(`${url}/reset`, undefined, cluster))}
+    >
+      <p>
+        Creates a link with which <strong>{email}</strong> can set a new password.
+      </p>
+    </FormButton>
   );
 }
 

@@ -63,8 +63,6 @@ export function RecoveryCodes({ left }: { left: number }) {
           <Confirm
             title="New recovery codes"
             harmless
-            scope="account"
-            target={{}}
             count={plural(left, 'unused code')}
             submit="Create codes"
             onSubmit={replace}

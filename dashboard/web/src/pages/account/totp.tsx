@@ -2,7 +2,7 @@ import type { Me } from '../../api/accounts';
 import { api, logOut } from '../../api/client';
 import { toApiError } from '../../api/http';
 import { plural } from '../../lib/format';
-import { Confirm, DialogHost, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, DialogHost, FormButton, FormDialog, Opens } from '../../ui/dialog';
 import { Notice, toast } from '../../ui/feedback';
 import type { Values } from '../../ui/form';
 import { Card, Entrance } from '../../ui/layout';
@@ -26,9 +26,7 @@ export const TwoFactor = ({ me }: { me: Me }) => (
             <DisableTOTP me={me} />
           </Opens>
         ) : (
-          <Opens label="Turn on" kind="primary">
-            <EnableTOTP />
-          </Opens>
+          <EnableTOTP />
         )
       }
     />
@@ -48,9 +46,7 @@ export function Enrolment({ me, onDone }: { me: Me; onDone: () => void }) {
               {me.is_operator ? 'This service' : 'Your organization'} requires a second factor. Add{' '}
               <strong>{me.email}</strong> to an authenticator app to continue.
             </p>
-            <Opens label="Turn on" kind="primary">
-              <EnableTOTP />
-            </Opens>
+            <EnableTOTP />
             <button onClick={leave}>Log out</button>
           </>
         ) : (
@@ -83,9 +79,15 @@ function EnableTOTP() {
     );
   }
   return (
-    <FormDialog title="Turn on two-factor authentication" submit="Continue" onSubmit={setUp}>
+    <FormButton
+      label="Turn on"
+      kind="primary"
+      title="Turn on two-factor authentication"
+      submit="Continue"
+      onSubmit={setUp}
+    >
       <ConfirmIdentity />
-    </FormDialog>
+    </FormButton>
   );
 }
 
@@ -98,8 +100,6 @@ function DisableTOTP({ me }: { me: Me }) {
     <Confirm
       title="Turn off two-factor authentication"
       submit="Turn off"
-      scope="account"
-      target={{}}
       count={`Your authenticator and ${plural(me.recovery_codes_left, 'recovery code')}`}
       onSubmit={disable}
     >

@@ -91,7 +91,6 @@ function SwitchPlan({ from, to }: { from: Offer; to: Offer }) {
     <Confirm
       title={`Switch to ${to.name}`}
       submit={pays ? 'Continue to payment' : 'Switch plan'}
-      scope="cluster"
       target={{ 'Current plan': from.name }}
       count="1 cluster"
       harmless

@@ -1,9 +1,8 @@
 import { Globe } from 'lucide-preact';
 import { api } from '../../api/client';
-import { invalid, toApiError } from '../../api/http';
 import { sentence } from '../../lib/format';
 import { parseDomain } from '../../lib/parse';
-import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
@@ -62,7 +61,7 @@ export function Domains() {
 }
 
 function RowActions({ of: domain }: { of: Domain }) {
-  const subject = { scope: 'cluster', target: { Domain: domain.name }, count: '1 domain' } as const;
+  const subject = { target: { Domain: domain.name }, count: '1 domain' };
   return (
     <>
       {domain.status === 'pending' && (
@@ -97,20 +96,13 @@ function RowActions({ of: domain }: { of: Domain }) {
 
 function AddButton() {
   async function add(values: Values) {
-    let name: string;
-    try {
-      name = parseDomain(values.text('name'));
-    } catch (error) {
-      throw invalid('name', `Host name: ${toApiError(error).message}.`);
-    }
+    const name = values.parsed('name', 'Host name', parseDomain);
     return <Records of={await api.post(url, { name })} />;
   }
   return (
-    <Opens label="New domain">
-      <FormDialog title="New domain" submit="Add domain" onSubmit={add}>
-        <Input name="name" label="Host name" required placeholder="queue.example.com" />
-      </FormDialog>
-    </Opens>
+    <FormButton label="New domain" submit="Add domain" onSubmit={add}>
+      <Input name="name" label="Host name" required placeholder="queue.example.com" />
+    </FormButton>
   );
 }
 

@@ -4,7 +4,7 @@ import { api } from '../../api/client';
 import { listAll, type Issuer } from '../../api/control';
 import { invalid, path } from '../../api/http';
 import { readName } from '../../lib/names';
-import { Confirm, ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Checkbox, Choices, Input, TextArea, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
@@ -29,11 +29,7 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
     <Card
       title="Token issuers"
       about="Identity providers whose JWTs the tenant's clusters accept."
-      actions={
-        <Opens label="Add issuer">
-          <EditIssuer url={url} />
-        </Opens>
-      }
+      actions={<EditIssuer url={url} />}
     >
       <ListTable<Issuer>
         label="Token issuers"
@@ -51,9 +47,7 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
           { title: 'Status', cell: (i) => <Status of={i.active ? 'active' : 'disabled'} /> },
           actions((i) => (
             <>
-              <Opens label="Edit">
-                <EditIssuer url={url} issuer={i} />
-              </Opens>
+              <EditIssuer url={url} issuer={i} />
               <Opens label="Revoke tokens">
                 <RevokeTokens url={url + path`/${i.name}/revoke`} {...identify(i, tenant)} />
               </Opens>
@@ -91,8 +85,9 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
     });
     return 'Issuer saved';
   }
+  const title = issuer ? `Edit ${issuer.name}` : 'Add a token issuer';
   return (
-    <FormDialog title={issuer ? `Edit ${issuer.name}` : 'Add a token issuer'} submit="Save" wide onSubmit={save}>
+    <FormButton label={issuer ? 'Edit' : 'Add issuer'} title={title} wide onSubmit={save}>
       {!issuer && <Input name="name" label="Name" required />}
       <div class="fields">
         <Input name="issuer" label="Issuer URL" type="url" required hint="The iss claim." initial={issuer?.issuer} />
@@ -114,7 +109,7 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
         initial={JSON.stringify(issuer?.rules ?? exampleRules, null, 2)}
       />
       <Checkbox name="active" label="Accept its tokens" initial={issuer?.active ?? true} />
-    </FormDialog>
+    </FormButton>
   );
 }
 

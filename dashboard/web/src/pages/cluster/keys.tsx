@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import type { ApiKey, Key, KeyCreator, Limits } from '../../api/control';
 import { keyLimits, limitField, showLimit } from '../../api/limits';
 import { href, useParams, withQuery } from '../../lib/router';
-import { Confirm, ConfirmButton, Dialog, FormDialog, Opens, type Scope } from '../../ui/dialog';
+import { Confirm, ConfirmButton, Dialog, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
 import { AmountInput, Fieldset, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -44,11 +44,10 @@ export const ExpiryInput = () => (
 /** Several keys can have the same name, as they do after a rotation. */
 const oneKey = (key: Key) => ({ target: { 'Key name': key.name, ID: key.public_id }, count: '1 key' });
 
-export const Revoke = ({ url, scope, of: key }: { url: string; scope: Scope; of: Key }) => (
+export const Revoke = ({ url, of: key }: { url: string; of: Key }) => (
   <ConfirmButton
     label="Revoke"
     title="Revoke key"
-    scope={scope}
     {...oneKey(key)}
     typed={key.name}
     run={() => api.delete(`${url}/${key.id}`)}
@@ -126,18 +125,12 @@ export function Keys() {
               (k) =>
                 ['active', 'pending'].includes(k.status) && (
                   <>
-                    {k.scopes.every((scope) => restrictable.includes(scope)) && (
-                      <Opens label="Restrict">
-                        <EditRestriction of={k} />
-                      </Opens>
-                    )}
-                    <Opens label="Limits">
-                      <EditLimits of={k} />
-                    </Opens>
+                    {k.scopes.every((scope) => restrictable.includes(scope)) && <EditRestriction of={k} />}
+                    <EditLimits of={k} />
                     <Opens label="Rotate">
                       <Rotate of={k} />
                     </Opens>
-                    <Revoke url={url} scope="cluster" of={k} />
+                    <Revoke url={url} of={k} />
                   </>
                 ),
             ),
@@ -186,29 +179,27 @@ export function NewKeyButton({ preset, onCreated }: NewKeyProps) {
     return reveal(created);
   }
   return (
-    <Opens label="New key" kind="create">
-      <FormDialog title="New API key" submit="Create key" onSubmit={create}>
-        <Input name="name" label="Name" required placeholder="checkout-service" />
-        <ScopeFields initial={preset} />
-        <details>
-          <summary>Restrict to some queues</summary>
-          <RestrictionFields />
-        </details>
-        <details>
-          <summary>Expiry, networks and limits</summary>
-          <div class="stack">
-            <ExpiryInput />
-            <Input
-              name="allowed_cidrs"
-              label="Allowed networks"
-              placeholder="Anywhere"
-              hint="Addresses or CIDR ranges, separated by commas."
-            />
-            <LimitFields limits={{}} />
-          </div>
-        </details>
-      </FormDialog>
-    </Opens>
+    <FormButton label="New key" kind="create" title="New API key" submit="Create key" onSubmit={create}>
+      <Input name="name" label="Name" required placeholder="checkout-service" />
+      <ScopeFields initial={preset} />
+      <details>
+        <summary>Restrict to some queues</summary>
+        <RestrictionFields />
+      </details>
+      <details>
+        <summary>Expiry, networks and limits</summary>
+        <div class="stack">
+          <ExpiryInput />
+          <Input
+            name="allowed_cidrs"
+            label="Allowed networks"
+            placeholder="Anywhere"
+            hint="Addresses or CIDR ranges, separated by commas."
+          />
+          <LimitFields limits={{}} />
+        </div>
+      </details>
+    </FormButton>
   );
 }
 
@@ -216,9 +207,9 @@ function EditLimits({ of: key }: { of: ApiKey }) {
   const save = (values: Values) =>
     api.patch(`${url}/${key.id}`, { limits: readLimits(values) }).then(() => 'Key limits saved');
   return (
-    <FormDialog title={key.name} submit="Save" onSubmit={save}>
+    <FormButton label="Limits" title={key.name} onSubmit={save}>
       <LimitFields limits={key.limits} />
-    </FormDialog>
+    </FormButton>
   );
 }
 
@@ -233,7 +224,6 @@ function EditRestriction({ of: key }: { of: ApiKey }) {
       <Confirm
         title="Remove the restriction?"
         submit="Allow all queues"
-        scope="cluster"
         {...oneKey(key)}
         onSubmit={() => patch({ unrestricted: true })}
       >
@@ -242,9 +232,9 @@ function EditRestriction({ of: key }: { of: ApiKey }) {
     );
   }
   return (
-    <FormDialog title={`Restrict ${key.name}`} submit="Save" onSubmit={save}>
+    <FormButton label="Restrict" title={`Restrict ${key.name}`} onSubmit={save}>
       <RestrictionFields initial={key.only} />
-    </FormDialog>
+    </FormButton>
   );
 }
 
@@ -252,7 +242,7 @@ function Rotate({ of: key }: { of: Key }) {
   const rotate = async (values: Values) =>
     reveal(await api.post(`${url}/${key.id}/rotate`, { overlap_s: values.number('overlap_s') }));
   return (
-    <Confirm title="Rotate key" scope="cluster" {...oneKey(key)} onSubmit={rotate}>
+    <Confirm title="Rotate key" {...oneKey(key)} onSubmit={rotate}>
       <p>Creates a key with the same rights and a new secret.</p>
       <Select
         name="overlap_s"

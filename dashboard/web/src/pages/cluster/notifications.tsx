@@ -120,7 +120,7 @@ function Mutes({ findings }: { findings: Finding[] }) {
           { title: 'Finding', kind: 'wrap', cell: (f) => f.text },
           { title: 'State', cell: (f) => (f.present ? 'Present' : 'Not present') },
           { title: 'Email', cell: (f) => (f.muted ? <Badge tone="warn">Muted</Badge> : 'On') },
-          actions((f) => <MuteButton key={f.id} of={f} />),
+          actions((f) => <MuteButton of={f} />),
         ]}
       />
     </Card>
@@ -128,18 +128,14 @@ function Mutes({ findings }: { findings: Finding[] }) {
 }
 
 function MuteButton({ of: { id, text, muted } }: { of: Finding }) {
-  const subject = { scope: 'cluster', target: { Finding: text }, count: '1 finding', harmless: true } as const;
+  const subject = { target: { Finding: text }, count: '1 finding', harmless: true };
+  const toggle = () => api.patch(url, muted ? { unmute_finding: id } : { mute_finding: id });
   return muted ? (
-    <ConfirmButton
-      {...subject}
-      label="Unmute"
-      run={() => api.patch(url, { unmute_finding: id })}
-      done="Finding unmuted"
-    >
+    <ConfirmButton {...subject} label="Unmute" run={toggle} done="Finding unmuted">
       You get the next email about this finding.
     </ConfirmButton>
   ) : (
-    <ConfirmButton {...subject} label="Mute" run={() => api.patch(url, { mute_finding: id })} done="Finding muted">
+    <ConfirmButton {...subject} label="Mute" run={toggle} done="Finding muted">
       You get no email about this finding until you unmute it, even if it grows or returns. A warning that becomes
       critical is still sent. Other people and webhooks are not affected.
     </ConfirmButton>

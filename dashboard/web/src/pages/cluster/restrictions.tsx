@@ -1,5 +1,4 @@
 import type { Restriction } from '../../api/control';
-import { invalid, toApiError } from '../../api/http';
 import { readNames, showNames } from '../../lib/names';
 import { TextArea, type Values } from '../../ui/form';
 
@@ -29,12 +28,6 @@ export function RestrictionFields({ initial = {} }: { initial?: Restriction }) {
 
 /** Returns undefined if all lists are empty. */
 export function readRestriction(values: Values): Restriction | undefined {
-  const entries = lists.map(({ name, label }) => {
-    try {
-      return [name, readNames(values.text(name))] as const;
-    } catch (error) {
-      throw invalid(name, `${label}: ${toApiError(error).message}.`);
-    }
-  });
+  const entries = lists.map(({ name, label }) => [name, values.parsed(name, label, readNames)] as const);
   return entries.some(([, patterns]) => patterns.length) ? Object.fromEntries(entries) : undefined;
 }

@@ -1,6 +1,6 @@
 import { api } from '../../api/client';
 import { useQuery } from '../../api/query';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { FormButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -20,16 +20,14 @@ export function ClusterSettings() {
         about="Web pages that may call the queue API of this cluster."
         actions={
           query.data && (
-            <Opens label="Edit origins">
-              <FormDialog title="Browser access" submit="Save" onSubmit={save}>
-                <TextArea
-                  name="cors_origins"
-                  label="Allowed origins"
-                  hint="One per line, such as https://app.example.com."
-                  initial={query.data.cors_origins.join('\n')}
-                />
-              </FormDialog>
-            </Opens>
+            <FormButton label="Edit origins" title="Browser access" onSubmit={save}>
+              <TextArea
+                name="cors_origins"
+                label="Allowed origins"
+                hint="One per line, such as https://app.example.com."
+                initial={query.data.cors_origins.join('\n')}
+              />
+            </FormButton>
           )
         }
       >

@@ -4,7 +4,7 @@ import { admin } from '../../api/control';
 import { live, useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { href, navigate, useParams } from '../../lib/router';
-import { Confirm, ConfirmButton, Dialog, FormDialog, Opens, type Scope } from '../../ui/dialog';
+import { Confirm, ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Choices, Fieldset, Input, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -44,7 +44,6 @@ interface Delivery {
 interface Owner {
   title: string;
   about: string;
-  scope: Scope;
   page: string;
   url: string;
   events: Record<string, string>;
@@ -53,7 +52,6 @@ interface Owner {
 const cluster: Owner = {
   title: 'Webhooks',
   about: "Send this cluster's problems and other events to Slack, or signed to your own service.",
-  scope: 'cluster',
   page: 'webhooks',
   url: '/api/console/webhooks',
   events: {
@@ -98,7 +96,6 @@ function readThresholds(values: Values) {
 const operator: Owner = {
   title: 'Operator webhooks',
   about: 'Signed notifications about all clusters, operator keys and shared certificates.',
-  scope: 'service',
   page: 'admin/webhooks',
   url: admin`/webhooks`,
   events: { ...cluster.events, 'cluster.deleted': 'A deletion has finished' },
@@ -204,7 +201,7 @@ function Detail({ owner }: { owner: Owner }) {
         {({ active }) => (
           <>
             {!active && <Notice tone="warn">This webhook is disabled and receives no events.</Notice>}
-            <Deliveries url={`${url}/deliveries`} scope={owner.scope} />
+            <Deliveries url={`${url}/deliveries`} />
           </>
         )}
       </Loaded>
@@ -214,7 +211,7 @@ function Detail({ owner }: { owner: Owner }) {
 
 function Buttons({ owner, hook }: { owner: Owner; hook: Webhook }) {
   const url = `${owner.url}/${hook.id}`;
-  const subject = { scope: owner.scope, target: { Webhook: hook.url }, count: '1 webhook' };
+  const subject = { target: { Webhook: hook.url }, count: '1 webhook' };
   const remove = () => api.delete(url).then(() => navigate(href(owner.page)));
   return (
     <>
@@ -263,7 +260,7 @@ function Buttons({ owner, hook }: { owner: Owner; hook: Webhook }) {
   );
 }
 
-function Deliveries({ url, scope }: { url: string; scope: Scope }) {
+function Deliveries({ url }: { url: string }) {
   return (
     <Card title="Deliveries" about="Failed requests are retried for about a day. The log is kept for 30 days.">
       <ListTable<Delivery>
@@ -285,7 +282,6 @@ function Deliveries({ url, scope }: { url: string; scope: Scope }) {
               </Opens>
               <ConfirmButton
                 label="Resend"
-                scope={scope}
                 target={{ Event: d.type, ID: d.id }}
                 count="1 delivery"
                 harmless

@@ -4,7 +4,7 @@ import { pausesOf, switches, useCellMaintenance, type Maintenance } from '../../
 import { live, mapQuery, slow, useQuery } from '../../api/query';
 import { count, plural, sentence, sum } from '../../lib/format';
 import { useParams } from '../../lib/router';
-import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, editOrCreate, FormButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -21,11 +21,7 @@ export function Cells() {
       id="admin/cells"
       title="Cells"
       about="A cell is a pool of brokers on one PostgreSQL database."
-      actions={
-        <Opens label="New cell" kind="create">
-          <EditCell />
-        </Opens>
-      }
+      actions={<EditCell />}
     >
       <SearchList<Cell>
         label="Cells"
@@ -104,7 +100,7 @@ function EditCell({ cell }: { cell?: Cell }) {
     return 'Cell saved';
   }
   return (
-    <FormDialog title={cell ? `Edit ${cell.slug}` : 'New cell'} submit="Save" onSubmit={save}>
+    <FormButton {...editOrCreate(cell?.slug ?? 'cell', cell)} onSubmit={save}>
       {!cell && <SlugInput />}
       <TextArea
         name="base_url"
@@ -142,7 +138,7 @@ function EditCell({ cell }: { cell?: Cell }) {
           initial={cell?.capacity_bytes}
         />
       </div>
-    </FormDialog>
+    </FormButton>
   );
 }
 
@@ -157,9 +153,7 @@ export function CellDetail() {
       actions={
         query.data && (
           <>
-            <Opens label="Edit">
-              <EditCell cell={query.data} />
-            </Opens>
+            <EditCell cell={query.data} />
             <DeleteResource kind="cell" id={id}>
               Only a cell without clusters can be deleted. Its brokers keep running.
             </DeleteResource>
@@ -227,7 +221,6 @@ function Switches({ url, cell }: { url: string; cell: Cell }) {
           { title: 'While paused', kind: 'wrap', cell: (s) => s.effect },
           actions(({ name, noun, effect, paused }) => (
             <ConfirmButton
-              scope="service"
               target={{ Cell: cell.slug }}
               count={plural(cell.clusters, 'cluster')}
               harmless={paused}

@@ -24,7 +24,6 @@ function ChangePlan({ slug }: { slug: string }) {
   return (
     <Confirm
       title="Change plan"
-      scope="service"
       target={{ Cluster: slug }}
       count="1 cluster"
       harmless

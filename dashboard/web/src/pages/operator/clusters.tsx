@@ -6,7 +6,7 @@ import { useCellMaintenance } from '../../api/maintenance';
 import { useQuery } from '../../api/query';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams, withQuery, type Params } from '../../lib/router';
-import { Confirm, FormDialog, openDialog, Opens } from '../../ui/dialog';
+import { Confirm, FormButton, FormDialog, openDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, Form, Input, type Values } from '../../ui/form';
 import { Card, Facts, Page, Segmented } from '../../ui/layout';
@@ -148,21 +148,19 @@ export function ClusterDetail() {
         cluster.status !== 'deleting' && (
           <>
             <ChangePlanButton cluster={id} />
-            <Opens label="Change spread">
-              <FormDialog title="Change spread" submit="Save" onSubmit={saveSpread}>
-                <AmountInput
-                  name="spread"
-                  label="Spread"
-                  kind="count"
-                  min={1}
-                  required
-                  hint="How many of the cell's brokers serve this cluster, at most 256."
-                  initial={cluster.spread}
-                />
-              </FormDialog>
-            </Opens>
+            <FormButton label="Change spread" onSubmit={saveSpread}>
+              <AmountInput
+                name="spread"
+                label="Spread"
+                kind="count"
+                min={1}
+                required
+                hint="How many of the cell's brokers serve this cluster, at most 256."
+                initial={cluster.spread}
+              />
+            </FormButton>
             <Opens label="Change status">
-              <StatusDialog kind="cluster" id={id} current={cluster.status} reason={cluster.status_reason} />
+              <StatusDialog kind="cluster" id={id} of={cluster} />
             </Opens>
             <Opens label="Move">
               <MoveDialog cluster={id} from={cluster.cell} />
@@ -219,7 +217,6 @@ function Overrides({ url, cluster }: { url: string; cluster: Cluster }) {
     openDialog(
       <Confirm
         title="Review changes"
-        scope="service"
         target={{ Cluster: cluster.slug }}
         count="1 cluster"
         harmless

@@ -1,6 +1,6 @@
 import { api } from '../../api/client';
 import { admin, type Key } from '../../api/control';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { FormButton } from '../../ui/dialog';
 import { Choices, Input, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
@@ -35,13 +35,11 @@ export function OperatorKeys() {
       title="Operator keys"
       about="Credentials for queenctl and for scripts that use the admin API."
       actions={
-        <Opens label="New key" kind="create">
-          <FormDialog title="New operator key" submit="Create key" onSubmit={create}>
-            <Input name="name" label="Name" required />
-            <Choices name="scopes" legend="Scopes" options={scopes} />
-            <ExpiryInput />
-          </FormDialog>
-        </Opens>
+        <FormButton label="New key" kind="create" title="New operator key" submit="Create key" onSubmit={create}>
+          <Input name="name" label="Name" required />
+          <Choices name="scopes" legend="Scopes" options={scopes} />
+          <ExpiryInput />
+        </FormButton>
       }
     >
       <Card>
@@ -49,10 +47,7 @@ export function OperatorKeys() {
           label="Operator keys"
           rowId={(k) => k.id}
           url={url}
-          columns={[
-            ...keyColumns,
-            actions((k) => k.status === 'active' && <Revoke url={url} scope="service" of={k} />),
-          ]}
+          columns={[...keyColumns, actions((k) => k.status === 'active' && <Revoke url={url} of={k} />)]}
         />
       </Card>
     </Page>

@@ -73,7 +73,6 @@ export function Moves() {
                   <ConfirmButton
                     label="Cancel job"
                     dismiss="Keep job"
-                    scope="service"
                     target={{ Cluster: m.cluster }}
                     count={`1 ${m.kind}`}
                     run={() => api.post(admin`/moves/${m.id}/cancel`)}
@@ -109,7 +108,6 @@ export function MoveDialog({ cluster, from }: { cluster: string; from: string })
     return (
       <Confirm
         title="Start move"
-        scope="service"
         target={{ Cluster: cluster, From: plan.from, To: plan.to }}
         count={`1 cluster of ${bytes(plan.bytes)}`}
         onSubmit={start}

@@ -181,7 +181,6 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
       <Confirm
         title="Review changes"
         submit="Save plan"
-        scope="service"
         target={{ Plan: code }}
         count={plural(existing.clusters, 'cluster')}
         harmless

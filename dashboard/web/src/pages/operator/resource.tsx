@@ -20,7 +20,6 @@ interface Resource {
 }
 
 const identify = ({ kind, id, clusters }: Resource) => ({
-  scope: 'service' as const,
   target: { [sentence(kind)]: id },
   count: `1 ${kind}${clusters ? ` with ${plural(clusters, 'cluster')}` : ''}`,
 });
@@ -68,9 +67,9 @@ const statuses: Record<string, string> = {
   suspended: 'Every request gets 403.',
 };
 
-export function StatusDialog({ current, reason, ...resource }: Resource & { current: string; reason?: string }) {
+export function StatusDialog({ of, ...resource }: Resource & { of: { status: string; status_reason?: string } }) {
   const { kind, id } = resource;
-  const [status, setStatus] = useState(current);
+  const [status, setStatus] = useState(of.status);
   const names = Object.keys(statuses).filter((name) => kind === 'tenant' || name !== 'grace');
   return (
     <Confirm
@@ -84,13 +83,13 @@ export function StatusDialog({ current, reason, ...resource }: Resource & { curr
       <Select
         name="status"
         label="Status"
-        initial={current}
+        initial={of.status}
         hint={statuses[status]}
         options={Object.fromEntries(names.map((name) => [name, sentence(name)]))}
         onChange={setStatus}
       />
       {status !== 'active' && (
-        <Input name="reason" label="Reason" initial={reason} hint={`Shown to the ${kind}'s users.`} />
+        <Input name="reason" label="Reason" initial={of.status_reason} hint={`Shown to the ${kind}'s users.`} />
       )}
     </Confirm>
   );

@@ -7,7 +7,7 @@ import { useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
-import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Checkbox, Input, Select, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -118,6 +118,10 @@ export function TenantDetail() {
   const url = admin`/tenants/${id}`;
   const query = useQuery<Tenant>(url);
   const tenant = query.data;
+  async function save(values: Values) {
+    await api.patch(url, { ...Object.fromEntries(values), max_clusters: values.number('max_clusters') ?? 0 }, tenant);
+    return 'Tenant saved';
+  }
   return (
     <Page
       title={id}
@@ -127,51 +131,30 @@ export function TenantDetail() {
         tenant &&
         tenant.status !== 'deleting' && (
           <>
-            <Opens label="Edit">
-              <FormDialog
-                title="Edit tenant"
-                submit="Save"
-                onSubmit={(values) =>
-                  api
-                    .patch(
-                      url,
-                      { ...Object.fromEntries(values), max_clusters: values.number('max_clusters') ?? 0 },
-                      tenant,
-                    )
-                    .then(() => 'Tenant saved')
-                }
-              >
-                <Input name="name" label="Name" required initial={tenant.name} />
-                <TimeZoneSelect current={tenant.time_zone} />
-                <Input
-                  name="external_id"
-                  label="External ID"
-                  hint="The tenant's ID in your own systems. Exports carry it."
-                  initial={tenant.external_id}
-                />
-                <AmountInput
-                  name="max_clusters"
-                  label="Cluster limit"
-                  kind="count"
-                  min={1}
-                  placeholder="The gateway's setting"
-                  hint="Owners can create clusters up to this number."
-                  initial={tenant.max_clusters}
-                />
-              </FormDialog>
-            </Opens>
-            <Opens label="Change status">
-              <StatusDialog
-                kind="tenant"
-                id={id}
-                clusters={tenant.clusters}
-                current={tenant.status}
-                reason={tenant.status_reason}
+            <FormButton label="Edit" title="Edit tenant" onSubmit={save}>
+              <Input name="name" label="Name" required initial={tenant.name} />
+              <TimeZoneSelect current={tenant.time_zone} />
+              <Input
+                name="external_id"
+                label="External ID"
+                hint="The tenant's ID in your own systems. Exports carry it."
+                initial={tenant.external_id}
               />
+              <AmountInput
+                name="max_clusters"
+                label="Cluster limit"
+                kind="count"
+                min={1}
+                placeholder="The gateway's setting"
+                hint="Owners can create clusters up to this number."
+                initial={tenant.max_clusters}
+              />
+            </FormButton>
+            <Opens label="Change status">
+              <StatusDialog kind="tenant" id={id} clusters={tenant.clusters} of={tenant} />
             </Opens>
             <ConfirmButton
               label="Revoke all tokens"
-              scope="service"
               target={{ Tenant: id }}
               count={`All tokens of ${plural(tenant.clusters, 'cluster')}`}
               run={() => api.post(`${url}/tokens/revoke`)}

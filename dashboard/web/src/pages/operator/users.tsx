@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import { admin } from '../../api/control';
 import { useQuery } from '../../api/query';
 import { href, useParams } from '../../lib/router';
-import { ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, editOrCreate, FormButton } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Checkbox, Input, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -18,15 +18,7 @@ import { DeleteResource, ResourceLink } from './resource';
 
 export function UserList() {
   return (
-    <Page
-      title="Users"
-      about="Everyone who can log in."
-      actions={
-        <Opens label="New user" kind="create">
-          <EditUser />
-        </Opens>
-      }
-    >
+    <Page title="Users" about="Everyone who can log in." actions={<EditUser />}>
       <Card>
         <SearchList<User>
           label="Users"
@@ -68,7 +60,7 @@ function EditUser({ user }: { user?: User }) {
     return link ? linkResult(email, link) : 'User saved';
   }
   return (
-    <FormDialog title={user ? 'Edit user' : 'New user'} submit="Save" onSubmit={save}>
+    <FormButton {...editOrCreate('user', user)} onSubmit={save}>
       {!user && <EmailInput />}
       <Input name="name" label="Name" required={!!user?.name} initial={user?.name} />
       {!user && <Input name="tenant" label="Tenant" hint="The tenant's slug. An operator needs none." />}
@@ -85,7 +77,7 @@ function EditUser({ user }: { user?: User }) {
           hint="Deletes an account that a tenant admin may have registered without the owner of the address."
         />
       )}
-    </FormDialog>
+    </FormButton>
   );
 }
 
@@ -102,13 +94,10 @@ export function UserDetail() {
       actions={
         user && (
           <>
-            <Opens label="Edit">
-              <EditUser user={user} />
-            </Opens>
+            <EditUser user={user} />
             <ResetPassword url={url} email={user.email} />
             {user.totp_enabled && (
               <ConfirmButton
-                scope="service"
                 target={{ User: user.email }}
                 count="1 user"
                 label="Reset two-factor"
@@ -161,7 +150,6 @@ export function UserDetail() {
               title="Sessions"
               actions={
                 <ConfirmButton
-                  scope="service"
                   target={{ User: u.email }}
                   count="All sessions of 1 user"
                   label="End all sessions"

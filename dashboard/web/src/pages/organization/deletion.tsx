@@ -1,6 +1,7 @@
 // Deleting a cluster, closing the account, and undoing both.
 import type { RenderableProps } from 'preact';
 import { api } from '../../api/client';
+import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { powerShellUtf8, visitorSystem } from '../../lib/platform';
 import { Confirm, FormDialog, Opens } from '../../ui/dialog';
@@ -28,33 +29,24 @@ const exportCommands = visitorSystem() === 'windows' ? powerShellExport : unixEx
 export const deletionPreview = (url: string) => (url.includes('/clusters/') ? `${url}/deletion-preview` : null);
 
 interface DeleteProps {
-  title: string;
   /** The cluster's or the tenant's route. */
   url: string;
-  slug: string;
-  clusters: string[];
-  days: number;
-  /** Whether the operator has closed the data to requests. */
-  unreadable: boolean;
-  /** Whether a plan with a price is affected. */
-  priced: boolean;
+  tenant: { slug: string; status: string; undo_days: number; priced_clusters: string[] };
+  /** Without it, the whole account is closed. */
+  cluster?: { slug: string; status: string };
 }
 
-export function DeleteDialog({
-  title,
-  url,
-  slug,
-  clusters,
-  days,
-  unreadable,
-  priced,
-  children,
-}: RenderableProps<DeleteProps>) {
+export function DeleteDialog({ url, tenant, cluster, children }: RenderableProps<DeleteProps>) {
+  const { slug } = cluster ?? tenant;
+  const affected = cluster ? [cluster] : (session.get().me?.clusters ?? []);
+  const clusters = affected.map((c) => c.slug);
+  const unreadable = [cluster ?? tenant, ...affected].some(({ status }) => ['suspended', 'paused'].includes(status));
+  const priced = tenant.priced_clusters.some((name) => !cluster || name === slug);
   const only = clusters.length === 1 ? clusters[0] : undefined;
   const preview = useRightsPreview(deletionPreview(url));
   return (
     <Confirm
-      title={title}
+      title={cluster ? 'Delete cluster' : 'Close account'}
       scope="organization"
       target={{ [only ? 'Cluster' : 'Clusters']: clusters.join(', ') }}
       count={plural(clusters.length, 'cluster')}
@@ -64,8 +56,8 @@ export function DeleteDialog({
       onSubmit={() => api.post(`${url}/deletion`, { confirm: slug }).then(() => 'Deletion scheduled')}
     >
       <p>
-        {children} Pushes and charges stop now. You can undo this for <strong>{days} days</strong>. After that,
-        everything is deleted for good.
+        {children} Pushes and charges stop now. You can undo this for <strong>{tenant.undo_days} days</strong>. After
+        that, everything is deleted for good.
       </p>
       {preview.notice}
       <p>

@@ -5,7 +5,7 @@ import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { needsPayment, openPaymentPage, useChosenPlan } from '../../api/payment';
 import { useQuery } from '../../api/query';
-import { currentCluster, session } from '../../api/session';
+import { currentCluster } from '../../api/session';
 import { sentence } from '../../lib/format';
 import { href, navigate, setParams, useParams } from '../../lib/router';
 import { FormDialog, openDialog, Opens } from '../../ui/dialog';
@@ -43,7 +43,6 @@ interface Cluster extends State {
 }
 
 const base = '/api/console';
-const unreadable = ({ status }: { status: string }) => ['suspended', 'paused'].includes(status);
 
 export function Organization() {
   // The address can name a cluster that has been deleted since.
@@ -123,15 +122,7 @@ function ClusterAction({ cluster, tenant }: { cluster: Cluster; tenant: Tenant }
   if (cluster.delete_at) return <UndoDeletion label="Undo deletion" url={url} />;
   return (
     <Opens label="Delete" kind="danger">
-      <DeleteDialog
-        title="Delete cluster"
-        url={url}
-        slug={slug}
-        clusters={[slug]}
-        days={tenant.undo_days}
-        unreadable={unreadable(cluster)}
-        priced={tenant.priced_clusters.includes(slug)}
-      >
+      <DeleteDialog url={url} tenant={tenant} cluster={cluster}>
         This deletes <strong>{slug}</strong> with its queues, messages and keys.
       </DeleteDialog>
     </Opens>
@@ -201,22 +192,13 @@ function Closing({ tenant }: { tenant: Tenant }) {
         actions={<UndoDeletion label="Reopen account" url={url} />}
       />
     );
-  const clusters = session.get().me?.clusters ?? [];
   return (
     <Card
       title="Close the account"
       about="Deletes all clusters, and the logins of all members."
       actions={
         <Opens label="Close account" kind="danger">
-          <DeleteDialog
-            title="Close account"
-            url={url}
-            slug={tenant.slug}
-            clusters={clusters.map((c) => c.slug)}
-            days={tenant.undo_days}
-            unreadable={[tenant, ...clusters].some(unreadable)}
-            priced={tenant.priced_clusters.length > 0}
-          >
+          <DeleteDialog url={url} tenant={tenant}>
             This deletes <strong>{tenant.name}</strong> with all its clusters, logins and access to its statements.
           </DeleteDialog>
         </Opens>

@@ -1,6 +1,6 @@
 import { api } from '../../api/client';
 import { admin, type List } from '../../api/control';
-import { useQuery } from '../../api/query';
+import { mapQuery, useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { href } from '../../lib/router';
@@ -47,7 +47,7 @@ export function TwoFactorRule({ tenant }: { tenant?: string }) {
 function ChangeRule({ tenant, required }: { tenant?: string; required: boolean }) {
   const { me } = session.get();
   const { url, who } = ruleOf(tenant);
-  const { data, error } = useQuery<List<Unenrolled>>(`${url}/missing?limit=1000`);
+  const missing = useQuery<List<Unenrolled>>(`${url}/missing?limit=1000`);
   const state = required ? 'required' : 'optional';
   const title = `Make two-factor authentication ${state}`;
   if (required && !me?.totp_enabled && !(tenant && me?.is_operator))
@@ -65,10 +65,7 @@ function ChangeRule({ tenant, required }: { tenant?: string; required: boolean }
       wide
       scope={tenant ? 'organization' : 'service'}
       target={{ Organization: tenant }}
-      count={{
-        data: data && `${data.next ? 'Over ' : ''}${plural(data.items.length, who)} without a second factor`,
-        error,
-      }}
+      count={mapQuery(missing, (m) => `${m.next ? 'Over ' : ''}${plural(m.items.length, who)} without a second factor`)}
       frame={tenant ? FreshLoginDialog : undefined}
       onSubmit={() => api.put(url, { required }).then(() => `Two-factor authentication is ${state}`)}
     >
@@ -79,7 +76,7 @@ function ChangeRule({ tenant, required }: { tenant?: string; required: boolean }
       </p>
       <Table<Unenrolled>
         label="People without a second factor"
-        rows={data?.items ?? []}
+        rows={missing.data?.items ?? []}
         rowId={(m) => m.email}
         empty=""
         columns={[

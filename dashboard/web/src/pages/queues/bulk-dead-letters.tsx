@@ -96,7 +96,7 @@ function ReplayAll({ filter }: { filter: JobFilter }) {
     return 'Replay started';
   }
   return (
-    <Confirm title="Replay all" scope="cluster" {...matches} harmless onSubmit={start}>
+    <Confirm title="Replay all" {...matches} harmless onSubmit={start}>
       <p>Every consumer group of the queue receives their copies. You can stop the replay, but not undo it.</p>
       <div class="fields" onInput={recount}>
         {!filter.signature && <Input name="error" label="Error contains" placeholder="Anything" />}
@@ -124,7 +124,7 @@ function DeleteAll({ filter }: { filter: JobFilter }) {
     return `${plural(deleted, 'dead letter')} deleted`;
   }
   return (
-    <Confirm title="Delete all" scope="cluster" {...matches} typed={filter.queue} onSubmit={remove}>
+    <Confirm title="Delete all" {...matches} typed={filter.queue} onSubmit={remove}>
       <p>This permanently deletes these dead letters, on all pages of the list.</p>
     </Confirm>
   );
@@ -157,7 +157,6 @@ export function BulkReplays({ queue }: { queue?: string }) {
               r.state === 'running' && (
                 <ConfirmButton
                   label="Stop replay"
-                  scope="cluster"
                   target={{ Queue: r.queue }}
                   count={plural(r.progress.matched - r.progress.moved, 'dead letter')}
                   harmless

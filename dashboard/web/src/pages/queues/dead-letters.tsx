@@ -46,6 +46,8 @@ async function forEachLetter(jobs: Job[], act: (id: string, job: Job) => Promise
   }
 }
 
+const describe = (jobs: Job[]) => ({ target: nameJobs(jobs), count: plural(jobs.length, 'dead letter') });
+
 export function ReplayButton({ label = 'Replay', jobs }: { label?: string; jobs: Job[] }) {
   async function replay(values: Values) {
     const destination = readDestination(values);
@@ -57,17 +59,9 @@ export function ReplayButton({ label = 'Replay', jobs }: { label?: string; jobs:
     const replayed = `${plural(results.length - duplicates, 'dead letter')} replayed`;
     return duplicates ? `${replayed}; ${count(duplicates)} already in the queue` : replayed;
   }
-  if (!can('admin')) return null;
   return (
-    <Opens label={label}>
-      <Confirm
-        title="Replay"
-        scope="cluster"
-        target={nameJobs(jobs)}
-        count={plural(jobs.length, 'dead letter')}
-        harmless
-        onSubmit={replay}
-      >
+    <Opens label={label} needs="admin">
+      <Confirm title="Replay" {...describe(jobs)} harmless onSubmit={replay}>
         <p>A replay pushes a copy to the end of the partition. Every consumer group of the queue receives it.</p>
         <DestinationFields />
       </Confirm>
@@ -81,16 +75,13 @@ function remove(id: string, { partitionId, transactionId }: Job) {
 }
 
 export function DeleteButton({ label, jobs }: { label: string; jobs: Job[] }) {
-  const letters = plural(jobs.length, 'dead letter');
   return (
     <ConfirmButton
       label={label}
-      scope="cluster"
-      target={nameJobs(jobs)}
-      count={letters}
+      {...describe(jobs)}
       typed="delete"
       run={() => forEachLetter(jobs, remove)}
-      done={`${letters} deleted`}
+      done={`${describe(jobs).count} deleted`}
     >
       A deleted dead letter cannot be replayed.
     </ConfirmButton>

@@ -3,7 +3,6 @@ import { path } from '../../api/http';
 import { countsUrl, showCount, type JobPage } from '../../api/jobs';
 import { slow, useQuery, useSizedQuery } from '../../api/query';
 import { listedPartitions, type Counts, type Partition, type QueueDetail } from '../../api/queues';
-import { can } from '../../api/session';
 import { bytes, count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
@@ -57,16 +56,13 @@ export function Queue() {
       actions={
         query.data && (
           <>
-            {can('admin') && (
-              <>
-                <Opens label="Clear">
-                  <Remove queue={queue} counts={query.data.totals} />
-                </Opens>
-                <Opens label="Delete" kind="danger">
-                  <Remove queue={queue} counts={query.data.totals} entirely />
-                </Opens>
-              </>
-            )}
+            <Opens label="Clear" needs="admin">
+              <Remove queue={queue} counts={query.data.totals} />
+            </Opens>
+            <Opens label="Delete" kind="danger" needs="admin">
+              <Remove queue={queue} counts={query.data.totals} entirely />
+            </Opens>
+
             <PushButton label="Push message" initial={{ queue }} />
           </>
         )
@@ -123,14 +119,11 @@ function Partitions({ detail: { name: queue, partitions, partitionCount = 0 } }:
           numeric('Dead letters', (p) => p.stats.deadLetter),
           numeric('Stored', (p) => p.stats.total),
           { title: 'Last push', value: (p) => p.newestMessage ?? '', cell: (p) => <Time at={p.newestMessage} /> },
-          actions(
-            (p) =>
-              can('admin') && (
-                <Opens label="Clear">
-                  <Remove queue={queue} partition={p.name} counts={p.stats} />
-                </Opens>
-              ),
-          ),
+          actions((p) => (
+            <Opens label="Clear" needs="admin">
+              <Remove queue={queue} partition={p.name} counts={p.stats} />
+            </Opens>
+          )),
         ]}
       />
     </Card>
@@ -165,7 +158,6 @@ function Remove({ queue, partition, counts: { total, deadLetter }, entirely }: R
   return (
     <Confirm
       title={`${entirely ? 'Delete' : 'Clear'} ${partition ? 'partition' : 'queue'}`}
-      scope="cluster"
       target={{ Queue: queue, Partition: partition }}
       count={{ error, data: amount }}
       typed={partition ?? queue}

@@ -6,7 +6,7 @@ import { can } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams } from '../../lib/router';
-import { Confirm, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
@@ -45,11 +45,9 @@ export function EphemeralQueues() {
       title="Ephemeral queues"
       about="Held in a broker's memory. Their messages are lost when it stops."
       actions={
-        can('admin') && (
-          <Opens label="Declare queue" kind="primary">
-            <Configure />
-          </Opens>
-        )
+        <Opens label="Declare queue" kind="primary" needs="admin">
+          <Configure />
+        </Opens>
       }
     >
       <Card>
@@ -72,14 +70,11 @@ export function EphemeralQueues() {
             numeric('Evicted', (q) => q.drops.bounds),
             numeric('Expired', (q) => q.drops.ttl),
             numeric('Failed', (q) => q.drops.retry),
-            actions(
-              (q) =>
-                can('admin') && (
-                  <Opens label="Configure">
-                    <Configure existing={q} />
-                  </Opens>
-                ),
-            ),
+            actions((q) => (
+              <Opens label="Configure" needs="admin">
+                <Configure existing={q} />
+              </Opens>
+            )),
           ]}
         />
       </Card>
@@ -130,13 +125,9 @@ export function EphemeralDetail() {
     const { dropped } = await api.post<{ dropped: number }>('/api/v1/ephemeral/reset', { queue });
     return `Dropped ${plural(dropped, 'message')}`;
   }
-  async function remove() {
-    await api.delete(path`/api/v1/ephemeral/queue/${queue}`);
-    navigate(href('ephemeral'));
-    return 'Queue deleted';
-  }
+  const remove = () => api.delete(path`/api/v1/ephemeral/queue/${queue}`).then(() => navigate(href('ephemeral')));
   const backlog = query.data && `A backlog of ${plural(query.data.pending, 'message')}`;
-  const subject = { scope: 'cluster', target: { Queue: queue }, typed: queue } as const;
+  const subject = { target: { Queue: queue }, typed: queue };
   const buttons = backlog && (
     <>
       <Opens label="Clear">
@@ -144,11 +135,9 @@ export function EphemeralDetail() {
           <p>This drops all messages. Groups and options stay.</p>
         </Confirm>
       </Opens>
-      <Opens label="Delete" kind="danger">
-        <Confirm title="Delete queue" {...subject} count={backlog} onSubmit={remove}>
-          <p>This deletes the queue with its messages, groups and options.</p>
-        </Confirm>
-      </Opens>
+      <ConfirmButton label="Delete" title="Delete queue" {...subject} count={backlog} run={remove} done="Queue deleted">
+        This deletes the queue with its messages, groups and options.
+      </ConfirmButton>
     </>
   );
   return (

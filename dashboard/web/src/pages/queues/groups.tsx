@@ -7,7 +7,7 @@ import { can } from '../../api/session';
 import { ago, count, duration, plural, sum } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
-import { Confirm, Opens, type Names } from '../../ui/dialog';
+import { Confirm, ConfirmButton, Opens, type Names } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
@@ -92,11 +92,6 @@ export function GroupDetail() {
   const url = path`/api/v1/consumer-groups/${group}/queues/${queue}`;
   const summary = useGroups().data?.find((g) => g.name === group && g.queue === queue);
   const target = nameFilter({ queue, consumerGroup: group });
-  async function remove() {
-    await api.delete(url);
-    navigate(href('groups'));
-    return 'Group deleted';
-  }
   return (
     <Page
       title={groupLabel(group)}
@@ -110,21 +105,17 @@ export function GroupDetail() {
         can('admin') &&
         query.data && (
           <>
-            <Opens label="Delete" kind="danger">
-              <Confirm
-                title="Delete group"
-                scope="cluster"
-                target={target}
-                count={describe(cursorsOf(query.data))}
-                typed={groupName(group)}
-                onSubmit={remove}
-              >
-                <p>
-                  This deletes the group's positions in this queue. If its consumers poll again, they start as a new
-                  group.
-                </p>
-              </Confirm>
-            </Opens>
+            <ConfirmButton
+              label="Delete"
+              title="Delete group"
+              target={target}
+              count={describe(cursorsOf(query.data))}
+              typed={groupName(group)}
+              run={() => api.delete(url).then(() => navigate(href('groups')))}
+              done="Group deleted"
+            >
+              This deletes the group's positions in this queue. If its consumers poll again, they start as a new group.
+            </ConfirmButton>
             {summary && (summary.pausedAt || !summary.kafka) && <PauseOrResume url={url} group={summary} />}
             <Opens label="Seek all partitions" kind="primary">
               <Seek url={url} target={target} cursors={cursorsOf(query.data)} />
@@ -207,18 +198,15 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
             numeric('Consumed', (c) => c.totalConsumed),
             numeric('Backlog', (c) => c.offsetLag),
             numeric('Backlog age', (c) => c.timeLagSeconds, duration),
-            actions(
-              (c) =>
-                can('admin') && (
-                  <Opens label="Seek">
-                    <Seek
-                      url={url + path`/partitions/${c.partition}`}
-                      target={nameFilter({ queue, consumerGroup: group, partition: c.partition })}
-                      cursors={[c]}
-                    />
-                  </Opens>
-                ),
-            ),
+            actions((c) => (
+              <Opens label="Seek" needs="admin">
+                <Seek
+                  url={url + path`/partitions/${c.partition}`}
+                  target={nameFilter({ queue, consumerGroup: group, partition: c.partition })}
+                  cursors={[c]}
+                />
+              </Opens>
+            )),
           ]}
         />
       </Card>
@@ -241,7 +229,7 @@ function Seek({ url, target: names, cursors }: { url: string; target: Names; cur
     return `Position moved in ${plural(result.partitionsUpdated ?? Number(result.updated), 'partition')}`;
   }
   return (
-    <Confirm title="Seek" scope="cluster" target={names} count={describe(cursors)} onSubmit={seek}>
+    <Confirm title="Seek" target={names} count={describe(cursors)} onSubmit={seek}>
       <Select
         name="target"
         label="Move to"

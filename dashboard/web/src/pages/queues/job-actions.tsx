@@ -64,7 +64,7 @@ function RetryAllDialog({ filter }: { filter: JobFilter }) {
   const count = { error, data: data && plural(data.counts?.retrying ?? 0, 'retrying job') };
   const retry = async () => `${plural(await retryAllJobs(filter), 'job')} made due`;
   return (
-    <Confirm title="Retry all now" scope="cluster" target={nameFilter(filter)} count={count} harmless onSubmit={retry}>
+    <Confirm title="Retry all now" target={nameFilter(filter)} count={count} harmless onSubmit={retry}>
       <p>
         They become due, including postponed jobs and crash suspects. Holds on partitions end. A job that fails again
         uses up one of its retries.
@@ -78,14 +78,7 @@ export function CancelJob({ job, unread }: { job: Job; unread?: boolean }) {
   const cancel = () => cancelJob(job).then(() => 'Job cancelled');
   return (
     <Opens label="Cancel" kind="danger">
-      <Confirm
-        title="Cancel job"
-        dismiss="Keep job"
-        scope="cluster"
-        target={nameJobs([job])}
-        count="1 job"
-        onSubmit={cancel}
-      >
+      <Confirm title="Cancel job" dismiss="Keep job" target={nameJobs([job])} count="1 job" onSubmit={cancel}>
         {job.timerKey ? (
           <p>The delayed job will be deleted, so no consumer group receives it.</p>
         ) : (
@@ -117,23 +110,20 @@ export function DeadLetterMessage({ message, group }: { message: Message; group?
     });
     return 'Job moved to dead letters';
   }
+  const target = nameJobs([{ ...message, consumerGroup: group?.name }]);
   return (
-    <Confirm
-      title="Move to dead letters"
-      scope="cluster"
-      target={nameJobs([{ ...message, consumerGroup: group?.name }])}
-      count="1 job"
-      onSubmit={move}
-    >
-      <p>
-        The group skips this job and continues with the next one. Other groups are not affected, and you can replay it
-        later.
-      </p>
-      <Notice tone="warn">
-        If a consumer holds the job, its lease on this partition ends. The rest of that batch is delivered again.
-      </Notice>
-      {!group && <Input name="consumerGroup" label="Consumer group" placeholder="Default group" />}
-      <Input name="error" label="Reason" initial={group?.lastError} />
-    </Confirm>
+    <Opens label="Move to dead letters" needs="admin">
+      <Confirm title="Move to dead letters" target={target} count="1 job" onSubmit={move}>
+        <p>
+          The group skips this job and continues with the next one. Other groups are not affected, and you can replay it
+          later.
+        </p>
+        <Notice tone="warn">
+          If a consumer holds the job, its lease on this partition ends. The rest of that batch is delivered again.
+        </Notice>
+        {!group && <Input name="consumerGroup" label="Consumer group" placeholder="Default group" />}
+        <Input name="error" label="Reason" initial={group?.lastError} />
+      </Confirm>
+    </Opens>
   );
 }

@@ -6,7 +6,6 @@ import { can, standalone } from '../../api/session';
 import { count } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, useParams, visit } from '../../lib/router';
-import { Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Card, Facts, Page } from '../../ui/layout';
 import { actions, Table } from '../../ui/table';
@@ -44,11 +43,7 @@ export function JobDetail() {
         message &&
         !gone && (
           <>
-            {can('admin') && message.status === 'pending' && !message.consumerGroups?.length && (
-              <Opens label="Move to dead letters">
-                <DeadLetterMessage message={message} />
-              </Opens>
-            )}
+            {message.status === 'pending' && !message.consumerGroups?.length && <DeadLetterMessage message={message} />}
             {message.deadLetterId && <ReplayButton jobs={[message]} />}
             {!whyHidden(message) && <PushButton label="Push a copy" initial={message} />}
           </>
@@ -153,11 +148,7 @@ function Deliveries({ of: message }: { of: Message }) {
             return (
               <>
                 {can('consumer') && (g.retryAt ?? g.suspect) && <RetryNow job={job} />}
-                {can('admin') && g.next && (
-                  <Opens label="Move to dead letters">
-                    <DeadLetterMessage message={message} group={g} />
-                  </Opens>
-                )}
+                {g.next && <DeadLetterMessage message={message} group={g} />}
                 {cancellable && !g.consumed && <CancelJob job={job} />}
               </>
             );

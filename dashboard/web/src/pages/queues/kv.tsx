@@ -21,11 +21,9 @@ export function KeyValue() {
       title="Key-value store"
       about="State, counters and markers of finished steps. Held locks are in the namespace queen-locks."
       actions={
-        can('producer') && (
-          <Opens label="New key" kind="create">
-            <EditKey ns={namespace} />
-          </Opens>
-        )
+        <Opens label="New key" kind="create" needs="producer">
+          <EditKey ns={namespace} />
+        </Opens>
       }
     >
       <Card>
@@ -152,7 +150,6 @@ const DeleteKey = ({ ns, entry: { key, version } }: { ns: string; entry: Entry }
   <ConfirmButton
     label="Delete"
     title="Delete key"
-    scope="cluster"
     target={{ Namespace: ns, Key: key }}
     count="1 key"
     typed={key}

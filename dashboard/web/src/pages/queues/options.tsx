@@ -1,5 +1,4 @@
 import { api } from '../../api/client';
-import { invalid, toApiError } from '../../api/http';
 import type { QueueOptions } from '../../api/queues';
 import { can } from '../../api/session';
 import { amounts, type AmountKind } from '../../lib/amounts';
@@ -87,16 +86,8 @@ function show(value: Value, kind: AmountKind = 'count') {
   return showName(value ?? '') || 'None';
 }
 
-function readRateLimit(text: string) {
-  try {
-    return parseRateLimit(text);
-  } catch (error) {
-    throw invalid('rateLimit', `Rate limit: ${toApiError(error).message}.`);
-  }
-}
-
 function read(values: Values, name: string, current: Value): Value {
-  if (name === 'rateLimit') return readRateLimit(values.text(name));
+  if (name === 'rateLimit') return values.parsed(name, 'Rate limit', parseRateLimit);
   if (typeof current === 'boolean') return values.has(name);
   if (typeof current !== 'number') return values.text(name);
   return values.text(name) === String(current) ? current : values.number(name); // the API stores negative values too
@@ -133,7 +124,6 @@ export function Options({ queue, options: stored }: { queue: string; options: Qu
       <Confirm
         title="Review changes"
         submit="Save options"
-        scope="cluster"
         target={{ Queue: queue }}
         count={preview?.count ?? plural(changes.length, 'option')}
         harmless={!preview}

@@ -1,7 +1,6 @@
 import { api } from '../../api/client';
 import type { Message } from '../../api/queues';
-import { can } from '../../api/session';
-import { FormDialog, Opens } from '../../ui/dialog';
+import { FormButton } from '../../ui/dialog';
 import { Input, TextArea, type Values } from '../../ui/form';
 
 const outcomes: Partial<Record<string, string>> = {
@@ -16,45 +15,46 @@ export const HeadersField = ({ initial }: { initial?: string }) => (
 
 export const readHeaders = (values: Values) => (values.text('headers').trim() ? values.json('headers') : undefined);
 
-async function push(values: Values) {
+/** Encodes `fields` and the form's payload as one JSON object. */
+export function withPayload(values: Values, fields: object) {
   values.json('payload'); // only validates: the text is sent as typed, so that large numbers stay exact
-  const address = JSON.stringify({
+  return `${JSON.stringify(fields).slice(0, -1)},"payload":${values.text('payload')}}`;
+}
+
+async function push(values: Values) {
+  const item = withPayload(values, {
     queue: values.text('queue'),
     partition: values.optional('partition'),
     transactionId: values.optional('transactionId'),
     headers: readHeaders(values),
   });
-  const body = `{"items":[${address.slice(0, -1)},"payload":${values.text('payload')}}]}`;
-  const [result] = await api.post<[{ status: string; error?: string }]>('/api/v1/push', body);
+  const [result] = await api.post<[{ status: string; error?: string }]>('/api/v1/push', `{"items":[${item}]}`);
   const outcome = outcomes[result.status];
   if (!outcome) throw new Error(`Push failed: ${result.error ?? result.status}`);
   return outcome;
 }
 
 export function PushButton({ label, initial }: { label: string; initial: Partial<Message> }) {
-  if (!can('producer')) return null;
   return (
-    <Opens label={label} kind="primary">
-      <FormDialog title="Push a message" submit="Push" onSubmit={push}>
-        <div class="fields">
-          <Input name="queue" label="Queue" required initial={initial.queue} />
-          <Input name="partition" label="Partition" placeholder="Default" initial={initial.partition} />
-        </div>
-        <TextArea
-          name="payload"
-          label="Payload"
-          required
-          hint="Any JSON value. Consumers receive it like any other message."
-          initial={initial.data ?? '{"hello": "world"}'}
-        />
-        <HeadersField initial={initial.headers} />
-        <Input
-          name="transactionId"
-          label="Transaction ID"
-          placeholder="Generated"
-          hint="A repeated ID is dropped within the queue's deduplication window."
-        />
-      </FormDialog>
-    </Opens>
+    <FormButton label={label} kind="primary" needs="producer" title="Push a message" submit="Push" onSubmit={push}>
+      <div class="fields">
+        <Input name="queue" label="Queue" required initial={initial.queue} />
+        <Input name="partition" label="Partition" placeholder="Default" initial={initial.partition} />
+      </div>
+      <TextArea
+        name="payload"
+        label="Payload"
+        required
+        hint="Any JSON value. Consumers receive it like any other message."
+        initial={initial.data ?? '{"hello": "world"}'}
+      />
+      <HeadersField initial={initial.headers} />
+      <Input
+        name="transactionId"
+        label="Transaction ID"
+        placeholder="Generated"
+        hint="A repeated ID is dropped within the queue's deduplication window."
+      />
+    </FormButton>
   );
 }

@@ -14,6 +14,7 @@ import { ListTable } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
 import { PayloadView } from './payload';
+import { withPayload } from './push';
 import { Timers } from './timers';
 
 const tones = { pushed: 'good', retrying: 'warn', skipped: 'bad' } as const;
@@ -32,11 +33,9 @@ function Schedules() {
       title="Schedules"
       about="Messages that are pushed at each tick of a cron expression."
       actions={
-        can('admin') && (
-          <Opens label="New schedule" kind="create">
-            <Editor />
-          </Opens>
-        )
+        <Opens label="New schedule" kind="create" needs="admin">
+          <Editor />
+        </Opens>
       }
     >
       <ListTable<Schedule>
@@ -76,43 +75,28 @@ function LastResult({ of: { lastResult } }: { of: Schedule }) {
 
 function Actions({ of: { name, queue, paused } }: { of: Schedule }) {
   const url = urlOf(name);
-  const subject = { scope: 'cluster', target: { Schedule: name, Queue: queue }, count: '1 schedule' } as const;
+  const subject = { needs: 'admin', target: { Schedule: name, Queue: queue }, count: '1 schedule' } as const;
+  const [toggle, done] = paused ? ['resume', 'Schedule resumed'] : ['pause', 'Schedule paused'];
   return (
     <>
       <Opens label={can('admin') ? 'Edit' : 'Inspect'}>
         <Details name={name} />
       </Opens>
-      {can('admin') && (
-        <>
-          <ConfirmButton label="Run now" {...subject} harmless run={() => api.post(`${url}/run`)} done="Message pushed">
-            It pushes its message once, now. Its ticks stay as they are.
-          </ConfirmButton>
-          {paused ? (
-            <ConfirmButton
-              label="Resume"
-              {...subject}
-              harmless
-              run={() => api.post(`${url}/resume`)}
-              done="Schedule resumed"
-            >
-              It continues with its next tick.
-            </ConfirmButton>
-          ) : (
-            <ConfirmButton
-              label="Pause"
-              {...subject}
-              harmless
-              run={() => api.post(`${url}/pause`)}
-              done="Schedule paused"
-            >
-              Its ticks are skipped until you resume it.
-            </ConfirmButton>
-          )}
-          <ConfirmButton label="Delete" {...subject} run={() => api.delete(url)} done="Schedule deleted">
-            It will push no more messages.
-          </ConfirmButton>
-        </>
-      )}
+      <ConfirmButton label="Run now" {...subject} harmless run={() => api.post(`${url}/run`)} done="Message pushed">
+        It pushes its message once, now. Its ticks stay as they are.
+      </ConfirmButton>
+      <ConfirmButton
+        label={sentence(toggle)}
+        {...subject}
+        harmless
+        run={() => api.post(`${url}/${toggle}`)}
+        done={done}
+      >
+        {paused ? 'It continues with its next tick.' : 'Its ticks are skipped until you resume it.'}
+      </ConfirmButton>
+      <ConfirmButton label="Delete" {...subject} run={() => api.delete(url)} done="Schedule deleted">
+        It will push no more messages.
+      </ConfirmButton>
     </>
   );
 }
@@ -147,14 +131,12 @@ const NextTimes = ({ of }: { of: Schedule }) => (
 
 function Editor({ of }: { of?: Schedule }) {
   async function save(values: Values) {
-    values.json('payload'); // only validates: the text is sent as typed
-    const fields = JSON.stringify({
+    const body = withPayload(values, {
       queue: values.text('queue'),
       partition: values.optional('partition'),
       cron: values.text('cron'),
       timezone: values.optional('timezone'),
     });
-    const body = `${fields.slice(0, -1)},"payload":${values.text('payload')}}`;
     await api.put(urlOf(of?.name ?? values.text('name')), body);
     return 'Schedule saved';
   }

@@ -57,7 +57,7 @@ function SetRetention({ queue }: { queue: string }) {
     if (route.get() !== page) return 'Retention was not changed';
     const save = () => api.post('/api/v1/configure', { queue, mode: 'merge', options }).then(() => 'Retention saved');
     return (
-      <Confirm title="Save retention" scope="cluster" target={{ Queue: queue }} count={preview.count} onSubmit={save}>
+      <Confirm title="Save retention" target={{ Queue: queue }} count={preview.count} onSubmit={save}>
         {preview.warning}
       </Confirm>
     );
@@ -98,11 +98,9 @@ export function QueueStorage({ queue, title = 'Storage' }: { queue: string; titl
       title={title}
       about={query.data && summarize(query.data)}
       actions={
-        can('admin') && (
-          <Opens label="Set retention">
-            <SetRetention queue={queue} />
-          </Opens>
-        )
+        <Opens label="Set retention" needs="admin">
+          <SetRetention queue={queue} />
+        </Opens>
       }
     >
       <Table<Holder>

@@ -5,7 +5,7 @@ import { can } from '../../api/session';
 import { bytes, count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { here, href, navigate, useParams, withQuery } from '../../lib/router';
-import { Confirm, Opens } from '../../ui/dialog';
+import { ConfirmButton } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Card, Facts, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
@@ -77,26 +77,20 @@ export function Streams() {
 
 export function StreamDetail() {
   const { name = '' } = useParams();
-  async function remove() {
-    await api.delete(path`/streams/v1/queries/${name}`);
-    navigate(href('streams'));
-    return 'Query deleted';
-  }
   const queries = useQueries(name);
   const found = queries.data?.find((q) => q.name === name);
   const deletion = found && (
-    <Opens label="Delete" kind="danger">
-      <Confirm
-        title="Delete query"
-        scope="cluster"
-        target={{ Query: name }}
-        count={plural(found.state_keys, 'state key')}
-        typed={name}
-        onSubmit={remove}
-      >
-        <p>This deletes the query and all its state. Its runners fail until they restart. Its consumer group stays.</p>
-      </Confirm>
-    </Opens>
+    <ConfirmButton
+      label="Delete"
+      title="Delete query"
+      target={{ Query: name }}
+      count={plural(found.state_keys, 'state key')}
+      typed={name}
+      run={() => api.delete(path`/streams/v1/queries/${name}`).then(() => navigate(href('streams')))}
+      done="Query deleted"
+    >
+      This deletes the query and all its state. Its runners fail until they restart. Its consumer group stays.
+    </ConfirmButton>
   );
   return (
     <Page title={name} parent={['Streams', 'streams']} actions={can('admin') && deletion}>

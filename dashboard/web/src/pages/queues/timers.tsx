@@ -4,7 +4,6 @@ import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { live, mapQuery, slow, useQuery } from '../../api/query';
 import type { Payload } from '../../api/queues';
-import { can } from '../../api/session';
 import { count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, setParams, useParams, withQuery } from '../../lib/router';
@@ -74,11 +73,9 @@ export function Timers() {
       title="Timers"
       about="Messages that will be pushed at a later time."
       actions={
-        can('producer') && (
-          <Opens label="New timer" kind="create">
-            <Schedule queue={queue} />
-          </Opens>
-        )
+        <Opens label="New timer" kind="create" needs="producer">
+          <Schedule queue={queue} />
+        </Opens>
       }
     >
       <Filters>
@@ -127,19 +124,17 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
               <Opens label="Inspect">
                 <Inspect timer={t} />
               </Opens>
-              {can('producer') && (
-                <ConfirmButton
-                  label="Cancel timer"
-                  dismiss="Keep timer"
-                  scope="cluster"
-                  target={{ Queue: queue, Timer: t.timerKey }}
-                  count="1 timer"
-                  run={() => cancel(t)}
-                  done="Timer cancelled"
-                >
-                  Its message will not be pushed.
-                </ConfirmButton>
-              )}
+              <ConfirmButton
+                label="Cancel timer"
+                needs="producer"
+                dismiss="Keep timer"
+                target={{ Queue: queue, Timer: t.timerKey }}
+                count="1 timer"
+                run={() => cancel(t)}
+                done="Timer cancelled"
+              >
+                Its message will not be pushed.
+              </ConfirmButton>
             </>
           )),
         ]}

@@ -9,12 +9,7 @@ import { Code } from '../../ui/values';
 /** `url` is that of the group on its queue. */
 export function PauseOrResume({ url, group }: { url: string; group: Group }) {
   const target = { Queue: group.queue, 'Consumer group': groupName(group.name) };
-  const subject = {
-    scope: 'cluster',
-    target,
-    count: `A backlog of ${plural(group.lagMessages, 'job')}`,
-    harmless: true,
-  } as const;
+  const subject = { target, count: `A backlog of ${plural(group.lagMessages, 'job')}`, harmless: true };
   return group.pausedAt ? (
     <ConfirmButton label="Resume" {...subject} run={() => api.post(`${url}/resume`, {})} done="Group resumed">
       The group's consumers receive this queue's messages again.
