@@ -29,8 +29,6 @@ export interface QueueSummary {
   retainedBytes: number;
   messages: Omit<Counts, 'completed'> & { delayed?: number };
   createdAt: string;
-  /** Absent on brokers of the previous release. */
-  noConsumerSeconds?: number;
 }
 
 export type QueueOptions = Record<string, string | number | boolean | null>;

@@ -17,7 +17,7 @@ import { ClusterPauses } from '../pages/cluster/paused';
 import { DialogHost } from '../ui/dialog';
 import { PageGuide } from '../ui/docs';
 import { Empty, Failure, Loaded, ToastHost } from '../ui/feedback';
-import { Card, Page } from '../ui/layout';
+import { CardPage, Page } from '../ui/layout';
 import { lazy } from '../ui/lazy';
 import { FeatureUsageLoader } from './features';
 import { SectionTabs } from './navigation';
@@ -66,8 +66,7 @@ function Authenticated() {
   const enrolling = wasBlocked || !!me?.totp_setup_required;
   useLayoutEffect(() => {
     if (enrolling) setWasBlocked(true);
-    else if (audiences.owner.allowed() && !preferred && !route.get().page)
-      navigate(href('organization'), { replace: true });
+    else if (audiences.owner() && !preferred && !route.get().page) navigate(href('organization'), { replace: true });
     else if (hasOnlyBilling() && !route.get().page) navigate(href('billing'), { replace: true });
     else if (cluster) localStorage.setItem('cluster', cluster);
     else if (preferred) setParams({ cluster: preferred.slug });
@@ -118,8 +117,7 @@ function Shell({ user }: { user: Query<unknown> }) {
     [key, page],
   );
   // The overview lists pauses under "Needs attention".
-  const showsPauses =
-    page && !['operator', 'user'].includes(findRoute(page)?.for ?? 'user') && audiences.queues.allowed();
+  const showsPauses = page && !['operator', 'user'].includes(findRoute(page)?.for ?? 'user') && audiences.queues();
   return (
     <div class="shell">
       <header>
@@ -151,10 +149,7 @@ function Shell({ user }: { user: Query<unknown> }) {
 
 function Content({ user }: { user: Query<unknown> }) {
   const [crash, retry] = useErrorBoundary() as [unknown, () => void];
-  const {
-    page,
-    params: { cluster },
-  } = route.get();
+  const { page, params } = route.get();
   const current = session.get();
   const found = findRoute(page);
   if (crash)
@@ -165,16 +160,12 @@ function Content({ user }: { user: Query<unknown> }) {
     );
   if (!found)
     return (
-      <Page title="Page not found">
-        <Card>
-          <Empty icon={SearchX} title="There is no page at this address">
-            <a href={href('')}>Go to the overview</a>
-          </Empty>
-        </Card>
-      </Page>
+      <ErrorPage page="Page not found" icon={SearchX} title="There is no page at this address">
+        <a href={href('')}>Go to the overview</a>
+      </ErrorPage>
     );
   if (!page && isClosed()) return <ClosedOverview />;
-  if (audiences[found.for].allowed()) {
+  if (audiences[found.for]()) {
     const View = (page !== found.path && found.detail) || found.page;
     return found.for === 'operator' ? (
       <NeedsAdminAPI>
@@ -186,53 +177,44 @@ function Content({ user }: { user: Query<unknown> }) {
       </PageGuide.Provider>
     );
   }
-  if (current.state === 'in' && current.cluster !== cluster) return <Pending query={user} />;
+  if (current.state === 'in' && current.cluster !== params.cluster) return <Pending query={user} />;
   if (current.me && !current.me.clusters.length && !current.me.owner && !current.me.is_operator)
     return <NoOrganization />;
+  const reason =
+    standalone || currentCluster()
+      ? 'This page is not available to you'
+      : 'This cluster does not exist, or you are not a member';
   return (
-    <Page title="No access">
-      <Card>
-        <Empty
-          icon={Lock}
-          title={
-            standalone || currentCluster()
-              ? 'This page is not available to you'
-              : 'This cluster does not exist, or you are not a member'
-          }
-        >
-          {standalone
-            ? 'It needs a gateway.'
-            : found.for === 'owner'
-              ? 'Only an owner of the organization can open it. Ask an owner.'
-              : 'Select another cluster, or ask an admin for access.'}
-        </Empty>
-      </Card>
-    </Page>
+    <ErrorPage page="No access" title={reason}>
+      {standalone
+        ? 'It needs a gateway.'
+        : found.for === 'owner'
+          ? 'Only an owner of the organization can open it. Ask an owner.'
+          : 'Select another cluster, or ask an admin for access.'}
+    </ErrorPage>
   );
 }
 
+const ErrorPage = ({ page, ...reason }: { page: string } & Parameters<typeof Empty>[0]) => (
+  <CardPage title={page}>
+    <Empty icon={Lock} {...reason} />
+  </CardPage>
+);
+
 const NoOrganization = () => (
-  <Page title="No access">
-    <Card>
-      <Empty icon={Lock} title="You are not a member of any cluster">
-        You can accept an invitation from any organization.{' '}
-        {useLoginOptions()?.sign_up && <a href={href('signup', { cluster: undefined })}>Create your own</a>}
-      </Empty>
-    </Card>
-  </Page>
+  <ErrorPage page="No access" title="You are not a member of any cluster">
+    You can accept an invitation from any organization.{' '}
+    {useLoginOptions()?.sign_up && <a href={href('signup', { cluster: undefined })}>Create your own</a>}
+  </ErrorPage>
 );
 
 /** The admin API is absent from cluster hosts, and from all public listeners once it has a private one. */
 function NeedsAdminAPI({ children }: RenderableProps<object>) {
   if (useQuery(admin`/status`).error?.status !== 404) return <>{children}</>;
   return (
-    <Page title="Not available at this address">
-      <Card>
-        <Empty icon={Lock} title="The admin API is served elsewhere">
-          Open the dashboard on the private listener (<code>admin.addr</code>) if there is one, or else on a shared host
-          of the gateway.
-        </Empty>
-      </Card>
-    </Page>
+    <ErrorPage page="Not available at this address" title="The admin API is served elsewhere">
+      Open the dashboard on the private listener (<code>admin.addr</code>) if there is one, or else on a shared host of
+      the gateway.
+    </ErrorPage>
   );
 }

@@ -8,6 +8,7 @@ import type { QueueSummary } from '../api/queues';
 import { count } from '../lib/format';
 import { readName, showName } from '../lib/names';
 import { href, route, withQuery } from '../lib/router';
+import { noteTyping } from '../lib/settled';
 import { useStore } from '../lib/store';
 import { resourceHref } from '../pages/operator/resource';
 import { featureUsage } from './features';
@@ -114,8 +115,8 @@ function Matches({ text }: { text: string }) {
   return (
     <>
       {pages.length > 0 && <Group title="Pages" links={pages} />}
-      {audiences.queues.allowed() && <QueueMatches text={text} />}
-      {audiences.operator.allowed() && <ClusterMatches text={text} />}
+      {audiences.queues() && <QueueMatches text={text} />}
+      {audiences.operator() && <ClusterMatches text={text} />}
     </>
   );
 }

@@ -19,7 +19,7 @@ import {
 import type { FunctionComponent } from 'preact';
 import { can, currentCluster, hasOnlyBilling, session, standalone } from '../api/session';
 import { Account } from '../pages/account/account';
-import { ClusterAudit, OperatorAudit } from '../pages/cluster/audit';
+import { AuditLog } from '../pages/cluster/audit';
 import { Keys } from '../pages/cluster/keys';
 import { Overview } from '../pages/cluster/overview';
 import { OperatorRefusals } from '../pages/cluster/refusals';
@@ -49,20 +49,25 @@ import { Traces } from '../pages/queues/traces';
 import { lazy } from '../ui/lazy';
 import { unused } from './features';
 
+const Billing = lazy(() => import('../pages/billing/billing').then((m) => m.Billing));
+const TenantStatement = lazy(() => import('../pages/billing/statements').then((m) => m.TenantStatement));
+const OperatorStatements = lazy(() => import('../pages/billing/statements').then((m) => m.OperatorStatements));
+const OperatorStatement = lazy(() => import('../pages/billing/statements').then((m) => m.OperatorStatement));
+const Organization = lazy(() => import('../pages/organization/organization').then((m) => m.Organization));
 const Notifications = lazy(() => import('../pages/cluster/notifications').then((m) => m.Notifications));
 const SchedulesAndTimers = lazy(() => import('../pages/queues/schedules').then((m) => m.SchedulesAndTimers));
 
 /** Who may open a page. */
 export const audiences = {
-  queues: { allowed: () => standalone || !!currentCluster() },
-  member: { allowed: () => !!currentCluster() },
-  admin: { allowed: () => !standalone && can('admin') },
-  adminOrOwner: { allowed: () => (!standalone && can('admin')) || !!session.get().me?.owner },
-  operator: { allowed: () => !!session.get().me?.is_operator },
-  billing: { allowed: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling() },
-  owner: { allowed: () => !!session.get().me?.owner && !session.get().me?.is_operator },
-  recipient: { allowed: () => !!currentCluster() || hasOnlyBilling() || !!session.get().me?.owner },
-  user: { allowed: () => !standalone },
+  queues: () => standalone || !!currentCluster(),
+  member: () => !!currentCluster(),
+  admin: () => !standalone && can('admin'),
+  adminOrOwner: () => (!standalone && can('admin')) || !!session.get().me?.owner,
+  operator: () => !!session.get().me?.is_operator,
+  billing: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling(),
+  owner: () => !!session.get().me?.owner && !session.get().me?.is_operator,
+  recipient: () => !!currentCluster() || hasOnlyBilling() || !!session.get().me?.owner,
+  user: () => !standalone,
 };
 
 interface PageRoute {
@@ -85,183 +90,111 @@ interface Section {
   pages: PageRoute[];
 }
 
+type Extras = Pick<PageRoute, 'detail' | 'hidden' | 'partOf'>;
+
+function page(path: string, title: string, audience: PageRoute['for'], view: FunctionComponent, extras?: Extras) {
+  return { path, title, for: audience, page: view, ...extras };
+}
+
 const sections: Section[] = [
-  { icon: LayoutDashboard, pages: [{ path: '', title: 'Overview', for: 'queues', page: Overview }] },
+  { icon: LayoutDashboard, pages: [page('', 'Overview', 'queues', Overview)] },
   {
     title: 'Queues',
     icon: Layers,
     pages: [
-      { path: 'queues', title: 'Queues', for: 'queues', page: Queues, detail: Queue },
-      { path: 'groups', title: 'Consumer groups', for: 'queues', page: Groups, detail: GroupDetail },
-      {
-        path: 'messages',
-        title: 'Jobs and messages',
-        for: 'queues',
-        page: AllJobs,
-        detail: JobDetail,
-        hidden: () => true,
-      },
-      { path: 'dead-letters', title: 'Dead letters', for: 'queues', page: AllJobs, hidden: () => true },
-      {
-        path: 'ephemeral',
-        title: 'Ephemeral queues',
-        for: 'queues',
-        page: EphemeralQueues,
+      page('queues', 'Queues', 'queues', Queues, { detail: Queue }),
+      page('groups', 'Consumer groups', 'queues', Groups, { detail: GroupDetail }),
+      page('messages', 'Jobs and messages', 'queues', AllJobs, { detail: JobDetail, hidden: () => true }),
+      page('dead-letters', 'Dead letters', 'queues', AllJobs, { hidden: () => true }),
+      page('ephemeral', 'Ephemeral queues', 'queues', EphemeralQueues, {
         detail: EphemeralDetail,
         hidden: unused('ephemeral'),
-      },
-      { path: 'traces', title: 'Traces', for: 'queues', page: Traces, hidden: unused('traces') },
+      }),
+      page('traces', 'Traces', 'queues', Traces, { hidden: unused('traces') }),
     ],
   },
   {
     icon: CalendarClock,
     pages: [
-      { path: 'schedules', title: 'Schedules and timers', for: 'member', page: SchedulesAndTimers },
-      {
-        path: 'timers',
-        title: 'Timers',
-        for: 'queues',
-        page: SchedulesAndTimers,
-        partOf: standalone ? undefined : 'schedules',
-      },
+      page('schedules', 'Schedules and timers', 'member', SchedulesAndTimers),
+      page('timers', 'Timers', 'queues', SchedulesAndTimers, { partOf: standalone ? undefined : 'schedules' }),
     ],
   },
-  { icon: Database, pages: [{ path: 'kv', title: 'Key-value store', for: 'queues', page: KeyValue }] },
+  { icon: Database, pages: [page('kv', 'Key-value store', 'queues', KeyValue)] },
   {
     icon: Waves,
-    pages: [
-      {
-        path: 'streams',
-        title: 'Streams',
-        for: 'queues',
-        page: Streams,
-        detail: StreamDetail,
-        hidden: unused('streams'),
-      },
-    ],
+    pages: [page('streams', 'Streams', 'queues', Streams, { detail: StreamDetail, hidden: unused('streams') })],
   },
   {
     title: 'Plan and usage',
     icon: Gauge,
     pages: [
-      { path: 'usage', title: 'Plan and usage', for: 'member', page: ClusterUsage },
-      { path: 'limits', title: 'Limits', for: 'member', page: ClusterUsage, partOf: 'usage' },
-      { path: 'refusals', title: 'Refusals', for: 'member', page: ClusterUsage, partOf: 'usage' },
-      {
-        path: 'billing',
-        title: 'Billing',
-        for: 'billing',
-        page: lazy(() => import('../pages/billing/billing').then((m) => m.Billing)),
-        detail: lazy(() => import('../pages/billing/statements').then((m) => m.TenantStatement)),
-      },
+      page('usage', 'Plan and usage', 'member', ClusterUsage),
+      page('limits', 'Limits', 'member', ClusterUsage, { partOf: 'usage' }),
+      page('refusals', 'Refusals', 'member', ClusterUsage, { partOf: 'usage' }),
+      page('billing', 'Billing', 'billing', Billing, { detail: TenantStatement }),
     ],
   },
   {
     title: 'Access',
     icon: KeyRound,
     pages: [
-      { path: 'keys', title: 'API keys', for: 'admin', page: Keys },
-      { path: 'people', title: 'People', for: 'adminOrOwner', page: People },
-      { path: 'members', title: 'Members, owners and billing access', for: 'adminOrOwner', page: People, partOf: 'people' },
-      { path: 'audit', title: 'Audit log', for: 'admin', page: ClusterAudit },
+      page('keys', 'API keys', 'admin', Keys),
+      page('people', 'People', 'adminOrOwner', People),
+      page('members', 'Members, owners and billing access', 'adminOrOwner', People, { partOf: 'people' }),
+      page('audit', 'Audit log', 'admin', AuditLog),
     ],
   },
   {
     title: 'Settings',
     icon: Settings,
     pages: [
-      { path: 'settings', title: 'Settings', for: 'admin', page: ClusterSettings },
-      { path: 'domains', title: 'Domains', for: 'admin', page: ClusterSettings, partOf: 'settings' },
-      { path: 'notifications', title: 'Notifications', for: 'recipient', page: Notifications },
-      {
-        path: 'webhooks',
-        title: 'Webhooks',
-        for: 'admin',
-        page: Notifications,
-        detail: WebhookDetail,
-        partOf: 'notifications',
-      },
+      page('settings', 'Settings', 'admin', ClusterSettings),
+      page('domains', 'Domains', 'admin', ClusterSettings, { partOf: 'settings' }),
+      page('notifications', 'Notifications', 'recipient', Notifications),
+      page('webhooks', 'Webhooks', 'admin', Notifications, { detail: WebhookDetail, partOf: 'notifications' }),
     ],
   },
-  {
-    icon: Building2,
-    pages: [
-      {
-        path: 'organization',
-        title: 'Organization',
-        for: 'owner',
-        page: lazy(() => import('../pages/organization/organization').then((m) => m.Organization)),
-      },
-    ],
-  },
-  { icon: Rocket, pages: [{ path: 'start', title: 'Getting started', for: 'queues', page: GettingStarted }] },
-  {
-    icon: LayoutDashboard,
-    pages: [{ path: 'admin', title: 'Service overview', for: 'operator', page: OperatorOverview }],
-  },
+  { icon: Building2, pages: [page('organization', 'Organization', 'owner', Organization)] },
+  { icon: Rocket, pages: [page('start', 'Getting started', 'queues', GettingStarted)] },
+  { icon: LayoutDashboard, pages: [page('admin', 'Service overview', 'operator', OperatorOverview)] },
   {
     title: 'System',
     icon: Server,
     pages: [
-      { path: 'admin/system', title: 'System', for: 'operator', page: System },
-      {
-        path: 'admin/cells',
-        title: 'Cells',
-        for: 'operator',
-        page: System,
-        detail: CellDetail,
-        partOf: 'admin/system',
-      },
-      { path: 'admin/moves', title: 'Moves', for: 'operator', page: Moves },
+      page('admin/system', 'System', 'operator', System),
+      page('admin/cells', 'Cells', 'operator', System, { detail: CellDetail, partOf: 'admin/system' }),
+      page('admin/moves', 'Moves', 'operator', Moves),
     ],
   },
-  {
-    icon: Building2,
-    pages: [{ path: 'admin/tenants', title: 'Tenants', for: 'operator', page: Tenants, detail: TenantDetail }],
-  },
-  {
-    icon: Boxes,
-    pages: [{ path: 'admin/clusters', title: 'Clusters', for: 'operator', page: Clusters, detail: ClusterDetail }],
-  },
-  {
-    icon: SlidersHorizontal,
-    pages: [{ path: 'admin/plans', title: 'Plans', for: 'operator', page: Plans, detail: PlanEditor }],
-  },
+  { icon: Building2, pages: [page('admin/tenants', 'Tenants', 'operator', Tenants, { detail: TenantDetail })] },
+  { icon: Boxes, pages: [page('admin/clusters', 'Clusters', 'operator', Clusters, { detail: ClusterDetail })] },
+  { icon: SlidersHorizontal, pages: [page('admin/plans', 'Plans', 'operator', Plans, { detail: PlanEditor })] },
   {
     title: 'Reports',
     icon: ChartLine,
     pages: [
-      { path: 'admin/usage', title: 'Usage report', for: 'operator', page: OperatorUsage },
-      { path: 'admin/refusals', title: 'Refusal lookup', for: 'operator', page: OperatorRefusals },
-      {
-        path: 'admin/statements',
-        title: 'Statements',
-        for: 'operator',
-        page: lazy(() => import('../pages/billing/statements').then((m) => m.OperatorStatements)),
-        detail: lazy(() => import('../pages/billing/statements').then((m) => m.OperatorStatement)),
+      page('admin/usage', 'Usage report', 'operator', OperatorUsage),
+      page('admin/refusals', 'Refusal lookup', 'operator', OperatorRefusals),
+      page('admin/statements', 'Statements', 'operator', OperatorStatements, {
+        detail: OperatorStatement,
         hidden: () => !session.get().me?.billing,
-      },
+      }),
     ],
   },
   {
     title: 'Access',
     icon: KeyRound,
     pages: [
-      { path: 'admin/users', title: 'Users', for: 'operator', page: UserList, detail: UserDetail },
-      { path: 'admin/keys', title: 'Operator keys', for: 'operator', page: OperatorKeys },
-      { path: 'admin/audit', title: 'Global audit log', for: 'operator', page: OperatorAudit },
+      page('admin/users', 'Users', 'operator', UserList, { detail: UserDetail }),
+      page('admin/keys', 'Operator keys', 'operator', OperatorKeys),
+      page('admin/audit', 'Global audit log', 'operator', AuditLog),
     ],
   },
   {
     icon: Webhook,
     pages: [
-      {
-        path: 'admin/webhooks',
-        title: 'Operator webhooks',
-        for: 'operator',
-        page: OperatorWebhooks,
-        detail: OperatorWebhookDetail,
-      },
+      page('admin/webhooks', 'Operator webhooks', 'operator', OperatorWebhooks, { detail: OperatorWebhookDetail }),
     ],
   },
 ];
@@ -296,14 +229,11 @@ export const guides: Partial<Record<string, string>> = {
   account: '/docs/guides/dashboard',
 };
 
-const routes: PageRoute[] = [
-  ...sections.flatMap((s) => s.pages),
-  { path: 'account', title: 'Account', for: 'user', page: Account },
-];
+const routes: PageRoute[] = [...sections.flatMap((s) => s.pages), page('account', 'Account', 'user', Account)];
 
 /** The sections, reduced to the pages that the user may open. */
 export const allowedSections = () =>
-  sections.map((section) => ({ ...section, pages: section.pages.filter((p) => audiences[p.for].allowed()) }));
+  sections.map((section) => ({ ...section, pages: section.pages.filter((p) => audiences[p.for]()) }));
 
 /** The entries of the navigation while `page` is open. `current` is set in the one that contains it. */
 export function listedSections(page: string) {

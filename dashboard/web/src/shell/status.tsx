@@ -26,11 +26,11 @@ export function StatusNotice() {
       {cluster.status_reason && <p>{cluster.status_reason}</p>}
       <p>
         {isClosed() &&
-          (audiences.billing.allowed() ? (
+          (audiences.billing() ? (
             <>
               You can still read its <a href={href('billing')}>cost and statements</a>.
             </>
-          ) : audiences.admin.allowed() ? (
+          ) : audiences.admin() ? (
             'Ask the operator.'
           ) : (
             'Ask your admin or the operator.'
@@ -45,7 +45,7 @@ export function StatusNotice() {
 export const ClosedOverview = () => (
   <Page title="Overview" about="The queues of this cluster cannot be read.">
     <div class="row">
-      {audiences.billing.allowed() && (
+      {audiences.billing() && (
         <>
           <PaymentButton />
           <a class="button" href={href('billing')}>
@@ -53,7 +53,7 @@ export const ClosedOverview = () => (
           </a>
         </>
       )}
-      {audiences.owner.allowed() && (
+      {audiences.owner() && (
         <a class="button" href={href('organization')}>
           Organization
         </a>
@@ -67,14 +67,14 @@ export function DeletionNotice() {
   const { me } = session.get();
   const closing = me?.is_operator ? undefined : me?.tenant_delete_at;
   const at = cluster?.delete_at ?? closing;
-  if (!at || cluster?.status === 'deleting' || !audiences.recipient.allowed()) return null;
+  if (!at || cluster?.status === 'deleting' || !audiences.recipient()) return null;
   return (
     <Notice tone="warn">
       <strong>
         {at === closing ? 'This account is closed, and its data' : 'This cluster'} will be deleted on <Time at={at} />.
       </strong>{' '}
       {!isClosed() && 'Until then, data can be read but not added. '}
-      {!audiences.owner.allowed()
+      {!audiences.owner()
         ? 'An owner can undo this.'
         : route.get().page !== 'organization' && <a href={href('organization')}>Undo</a>}
     </Notice>

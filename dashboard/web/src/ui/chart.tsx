@@ -29,12 +29,15 @@ function clock(seconds: number, step: number) {
 
 const stepOf = ({ data: [times] }: uPlot) => (times[1] ?? 0) - (times[0] ?? 0);
 
-interface Look {
-  width: number;
-  dark: boolean;
+interface ChartProps {
+  label: string;
+  series: string[];
+  samples: Sample[];
   bars?: boolean;
   minutes?: number;
 }
+
+type Look = Pick<ChartProps, 'bars' | 'minutes'> & { width: number; dark: boolean };
 
 function options(labels: string[], { width, dark, bars, minutes }: Look): uPlot.Options {
   const axis = { stroke: dark ? '#9da1b4' : '#5e6173', font: '11px Inter, sans-serif', ticks: { show: false } };
@@ -100,19 +103,7 @@ export type Sample = [time: number, ...values: number[]];
  * `series` must keep its identity between renders. `bars` suits totals per period; lines suit rates and levels. With `minutes`,
  * the axis spans that long up to now, whatever the samples cover.
  */
-export function Chart({
-  label,
-  series,
-  samples,
-  bars,
-  minutes,
-}: {
-  label: string;
-  series: string[];
-  samples: Sample[];
-  bars?: boolean;
-  minutes?: number;
-}) {
+export function Chart({ label, series, samples, bars, minutes }: ChartProps) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>();
   const dark = useStore(theme) === 'dark';

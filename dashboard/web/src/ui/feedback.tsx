@@ -1,7 +1,7 @@
 import { CircleAlert, CircleCheck, Inbox, Info, TriangleAlert, type LucideIcon } from 'lucide-preact';
 import { createContext, type ComponentChildren, type RenderableProps } from 'preact';
 import { useContext, useEffect, useLayoutEffect, useState } from 'preact/hooks';
-import { type ApiError } from '../api/http';
+import { toApiError, type ApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
 import { sentence } from '../lib/format';
 import { Store, useStore } from '../lib/store';
@@ -160,6 +160,8 @@ export function Loaded<T>({ query, children }: { query: Query<T>; children: (dat
 const toasts = new Store<{ text: string; tone: Tone } | null>(null);
 
 export const toast = (text: string, tone: Tone = 'good') => toasts.set({ text, tone });
+
+export const toastFailure = (error: unknown) => toast(toApiError(error).message, 'bad');
 
 export function ToastHost() {
   const current = useStore(toasts);

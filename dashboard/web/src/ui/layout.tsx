@@ -53,6 +53,13 @@ export function Page({
   );
 }
 
+/** A page whose whole content is one card. */
+export const CardPage: typeof Page = ({ children, ...page }) => (
+  <Page {...page}>
+    <Card>{children}</Card>
+  </Page>
+);
+
 /** The frame of pages shown before login. */
 export function Entrance({ title, children }: RenderableProps<{ title: string }>) {
   useTitle(title);
@@ -132,6 +139,12 @@ export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
     </dl>
   );
 }
+
+export const FactsCard: typeof Facts = ({ of }) => (
+  <Card>
+    <Facts of={of} />
+  </Card>
+);
 
 /** Links that switch one query parameter. */
 export function Segmented({

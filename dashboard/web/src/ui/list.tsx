@@ -1,4 +1,5 @@
 import { setParams, useParams, withQuery } from '../lib/router';
+import { noteTyping } from '../lib/settled';
 import { CursorPages, NoMatches, SearchBox, Table, type CursorPagesProps, type TableProps } from './table';
 
 /** The member of a response that holds its rows. */

@@ -50,15 +50,21 @@ export function Time({ at, absent = '–' }: { at?: string | null; absent?: stri
   );
 }
 
+/** A small line such as "Until May 3", or nothing without a time. */
+export const TimeNote = ({ label, at }: { label?: string; at?: string | null }) =>
+  at ? (
+    <small>
+      {label} <Time at={at} />
+    </small>
+  ) : null;
+
 /** A past time, both relative and exact. */
 export function Ago({ at }: { at?: string | null }) {
   if (!at) return <Time />;
   return (
     <>
       {ago(at)}
-      <small>
-        <Time at={at} />
-      </small>
+      <TimeNote at={at} />
     </>
   );
 }

@@ -2,11 +2,10 @@
 import { useState } from 'preact/hooks';
 import type { Link, LinkInfo } from '../../api/accounts';
 import { api } from '../../api/client';
-import { toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
 import { href, navigate, route } from '../../lib/router';
 import { Dialog, FormButton } from '../../ui/dialog';
-import { Loaded, Notice, toast } from '../../ui/feedback';
+import { Loaded, Notice, toast, toastFailure } from '../../ui/feedback';
 import { Form, Input, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
 import { Code, Time } from '../../ui/values';
@@ -99,10 +98,9 @@ function AcceptInvite({ link }: { link: LinkInfo }) {
     navigate(href('start', { cluster: link.cluster_slug }), { replace: true });
   }
   function acceptBySSO() {
-    api.post<{ url: string }>('/auth/oidc/invite', { token: token() }).then(
-      ({ url }) => location.assign(url),
-      (error: unknown) => toast(toApiError(error).message, 'bad'),
-    );
+    api
+      .post<{ url: string }>('/auth/oidc/invite', { token: token() })
+      .then(({ url }) => location.assign(url), toastFailure);
   }
   return (
     <>

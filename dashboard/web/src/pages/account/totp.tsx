@@ -1,9 +1,8 @@
 import type { Me } from '../../api/accounts';
 import { api, logOut } from '../../api/client';
-import { toApiError } from '../../api/http';
 import { plural } from '../../lib/format';
 import { Confirm, DialogHost, FormButton, FormDialog, Opens } from '../../ui/dialog';
-import { Notice, toast } from '../../ui/feedback';
+import { Notice, toastFailure } from '../../ui/feedback';
 import type { Values } from '../../ui/form';
 import { Card, Entrance } from '../../ui/layout';
 import { Code } from '../../ui/values';
@@ -36,7 +35,7 @@ export const TwoFactor = ({ me }: { me: Me }) => (
 
 /** Takes the place of every page while the organization or the service requires a second factor that the user lacks. */
 export function Enrolment({ me, onDone }: { me: Me; onDone: () => void }) {
-  const leave = () => void logOut().catch((error: unknown) => toast(toApiError(error).message, 'bad'));
+  const leave = () => void logOut().catch(toastFailure);
   return (
     <>
       <Entrance title="Set up two-factor authentication">

@@ -9,7 +9,7 @@ import { href, useParams, withQuery } from '../../lib/router';
 import { ExportCSV } from '../../ui/export';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
-import { Card, Facts, Page, Stat } from '../../ui/layout';
+import { Card, FactsCard, Page, Stat } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { Table, type Column } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
@@ -144,17 +144,16 @@ function StatementPage({ api, parent }: { api: string; parent: [label: string, p
       <Loaded query={query}>
         {(s) => (
           <>
-            <Card>
-              <Facts
-                of={{
-                  'Total before tax': <strong>{money(s.total, s.currency)}</strong>,
-                  Tenant: s.tenant,
-                  ...(s.external_id && { 'External ID': s.external_id }),
-                  'Time zone': s.time_zone,
-                  Issued: <Time at={s.issued_at} />,
-                }}
-              />
-            </Card>
+            <FactsCard
+              of={{
+                'Total before tax': <strong>{money(s.total, s.currency)}</strong>,
+                Tenant: s.tenant,
+                ...(s.external_id && { 'External ID': s.external_id }),
+                'Time zone': s.time_zone,
+                Issued: <Time at={s.issued_at} />,
+              }}
+            />
+
             <Card title="Line items">
               <Lines {...s} zone={s.time_zone} />
             </Card>

@@ -1,31 +1,24 @@
 import { admin, type AuditEntry } from '../../api/control';
+import { onOperatorPage } from '../../api/session';
 import { utc } from '../../lib/format';
 import { useParams, withQuery } from '../../lib/router';
 import { Dialog, Opens } from '../../ui/dialog';
 import { Filters, Input } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Facts, CardPage } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
 import { actorOf, credentialOf, factsOf, inWords, subjectOf } from './audit-text';
 
-export const ClusterAudit = () => (
-  <Page
-    title="Audit log"
-    about="Who logged in, deleted or moved data, or changed queues, keys, members and settings, newest first."
-  >
-    <AuditLog />
-  </Page>
-);
+const clusterHeading = {
+  title: 'Audit log',
+  about: 'Who logged in, deleted or moved data, or changed queues, keys, members and settings, newest first.',
+};
 
-export const OperatorAudit = () => (
-  <Page
-    title="Global audit log"
-    about="Logins, administrative changes and destructive actions across all tenants, newest first."
-  >
-    <AuditLog global />
-  </Page>
-);
+const globalHeading = {
+  title: 'Global audit log',
+  about: 'Logins, administrative changes and destructive actions across all tenants, newest first.',
+};
 
 const factsShown = 3;
 
@@ -34,17 +27,12 @@ const scope: Column<AuditEntry> = {
   cell: (e) => [e.tenant, e.cluster].filter(Boolean).join(' / ') || '–',
 };
 
-function AuditLog({ global }: { global?: boolean }) {
+export function AuditLog() {
+  const global = onOperatorPage();
   const { q, actor, tenant, from, to } = useParams();
-  const url = withQuery(global ? admin`/audit` : '/api/console/audit', {
-    q,
-    actor,
-    tenant,
-    from: utc(from),
-    to: utc(to),
-  });
+  const url = global ? admin`/audit` : '/api/console/audit';
   return (
-    <Card>
+    <CardPage {...(global ? globalHeading : clusterHeading)}>
       <Filters>
         <Input name="q" label="Search" placeholder="Action or target" initial={q} />
         <Input name="actor" label="Actor" placeholder="Email or key name" initial={actor} />
@@ -55,7 +43,7 @@ function AuditLog({ global }: { global?: boolean }) {
       <ListTable<AuditEntry>
         label="Audit entries"
         rowId={(e) => [e.at, e.action, e.target]}
-        url={url}
+        url={withQuery(url, { q, actor, tenant, from: utc(from), to: utc(to) })}
         columns={[
           { title: 'Time', cell: (e) => <Time at={e.at} /> },
           {
@@ -88,6 +76,6 @@ function AuditLog({ global }: { global?: boolean }) {
           )),
         ]}
       />
-    </Card>
+    </CardPage>
   );
 }

@@ -9,7 +9,7 @@ import { AmountInput, Fieldset, Input, Select, type Values } from '../../ui/form
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
-import { Badge, Badges, Code, Status, Time } from '../../ui/values';
+import { Badge, Badges, Code, Status, Time, TimeNote } from '../../ui/values';
 import { describeRestriction, readRestriction, RestrictionFields } from './restrictions';
 import { readScopes, ScopeFields, type Preset } from './scopes';
 import { firstCommand } from './snippets';
@@ -27,11 +27,7 @@ export const keyColumns: Column<Key>[] = [
     cell: (k) => (
       <>
         <Status of={k.status} />
-        {k.expires_at && k.status !== 'revoked' && (
-          <small>
-            Until <Time at={k.expires_at} />
-          </small>
-        )}
+        {k.status !== 'revoked' && <TimeNote label="Until" at={k.expires_at} />}
       </>
     ),
   },

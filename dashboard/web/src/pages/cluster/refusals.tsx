@@ -46,7 +46,7 @@ const columns: Column<Refusal>[] = [
           {r.limit ? `${sentence(limitOf(r.limit).label)} limit` : sentence(r.code)}
         </a>{' '}
         <Badge tone="bad">{r.status}</Badge>
-        <small class="preview">{r.message}</small>
+        <small class="two-lines">{r.message}</small>
       </>
     ),
   },

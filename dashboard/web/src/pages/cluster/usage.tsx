@@ -1,3 +1,4 @@
+import { useMemo } from 'preact/hooks';
 import { admin } from '../../api/control';
 import { slow, useQuery } from '../../api/query';
 import { session } from '../../api/session';
@@ -7,7 +8,7 @@ import { Chart, type Sample } from '../../ui/chart';
 import { ExportCSV } from '../../ui/export';
 import { Loaded, Notice } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
-import { Card, Page, Segmented } from '../../ui/layout';
+import { Card, CardPage, Page, Segmented } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { numeric, type Column } from '../../ui/table';
 import { Time } from '../../ui/values';
@@ -155,6 +156,7 @@ function Usage() {
   const period = usePeriod('day');
   const { by = '', view = by ? 'table' : 'messages' } = useParams();
   const chart = charts.get(view);
+  const series = useMemo(() => Object.keys(chart ?? {}), [chart]);
   const url = withQuery('/api/console/usage', { group: period, by: chart || by === 'total' ? undefined : by });
   const forecast = useQuery<Forecast>('/api/console/usage/forecast', slow);
   const history = useQuery<{ items: Row[] }>(chart ? url : null, slow);
@@ -174,9 +176,8 @@ function Usage() {
         <Loaded query={history}>
           {({ items }) => (
             <Chart
-              key={view}
               label={sentence(view)}
-              series={Object.keys(chart)}
+              series={series}
               samples={samplesOf(items, period, Object.values(chart))}
               bars
             />
@@ -200,19 +201,17 @@ export function OperatorUsage() {
     { title: 'Cluster', cell: (r) => <a href={href('usage', { cluster: r.cluster })}>{r.cluster}</a> },
   );
   return (
-    <Page
+    <CardPage
       title="Usage report"
       about="All clusters, each in its tenant's time zone."
       actions={<Controls period={period} url={url} />}
     >
-      <Card>
-        <Filters>
-          <Input name="tenant" label="Tenant" initial={tenant} />
-          <Input name="from" label="From" type="date" initial={from} />
-          <Input name="to" label="Before" type="date" initial={to} />
-        </Filters>
-        <ListTable label="Usage" rowId={usageId} url={url} interval={slow} columns={columns} />
-      </Card>
-    </Page>
+      <Filters>
+        <Input name="tenant" label="Tenant" initial={tenant} />
+        <Input name="from" label="From" type="date" initial={from} />
+        <Input name="to" label="Before" type="date" initial={to} />
+      </Filters>
+      <ListTable label="Usage" rowId={usageId} url={url} interval={slow} columns={columns} />
+    </CardPage>
   );
 }

@@ -25,37 +25,27 @@ const useDatabase = ({ slug }: Cell) =>
 const overdue = (table: CellTable) => table.purge_overdue_seconds ?? 0;
 const isLate = (table: CellTable) => overdue(table) > latePurgeSeconds;
 
+const Share = ({ label, of, warnAbove = 1, text }: { label: string; of: number; warnAbove?: number; text: string }) => (
+  <>
+    <Meter label={label} share={of} tone={of > warnAbove ? 'warn' : 'info'} />
+    <small>{text}</small>
+  </>
+);
+
 export function committedRate({ committed_msgs_per_sec: rate, capacity_msgs_per_sec: capacity }: Cell) {
-  return (
-    <>
-      <Meter label="Committed rate" share={rate / capacity} tone={rate > capacity ? 'warn' : 'info'} />
-      <small>
-        {count(rate)} of {count(capacity)} messages/s
-      </small>
-    </>
-  );
+  return <Share label="Committed rate" of={rate / capacity} text={`${count(rate)} of ${count(capacity)} messages/s`} />;
 }
 
-function diskShare(label: string, size: number, disk: number | undefined, warningShare: number) {
-  if (!disk) return <>{bytes(size)}</>;
-  return (
-    <>
-      <Meter label={label} share={size / disk} tone={size / disk > warningShare ? 'warn' : 'info'} />
-      <small>
-        {bytes(size)} of {bytes(disk)}
-      </small>
-    </>
-  );
+function diskShare(label: string, size: number, disk?: number, warnAbove?: number) {
+  if (!disk) return bytes(size);
+  return <Share label={label} of={size / disk} warnAbove={warnAbove} text={`${bytes(size)} of ${bytes(disk)}`} />;
 }
 
-export function committedStorage({
-  committed_bytes = 0,
-  capacity_bytes,
-  unlimited_storage_clusters: unlimited = 0,
-}: Cell) {
+export function committedStorage(cell: Cell) {
+  const unlimited = cell.unlimited_storage_clusters ?? 0;
   return (
     <>
-      {diskShare('Committed storage', committed_bytes, capacity_bytes, 1)}{' '}
+      {diskShare('Committed storage', cell.committed_bytes ?? 0, cell.capacity_bytes)}{' '}
       {unlimited > 0 && <small>and {plural(unlimited, 'cluster')} without a limit</small>}
     </>
   );

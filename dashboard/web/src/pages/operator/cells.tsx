@@ -7,7 +7,7 @@ import { useParams } from '../../lib/router';
 import { ConfirmButton, editOrCreate, FormButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, TextArea, type Values } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, FactsCard, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, numeric, Table } from '../../ui/table';
 import { Badge, Status } from '../../ui/values';
@@ -164,15 +164,14 @@ export function CellDetail() {
       <Loaded query={query}>
         {(c) => (
           <>
-            <Card>
-              <Facts
-                of={{
-                  Status: <LiveStatus cell={c} />,
-                  Class: sentence(c.class),
-                  Region: c.region,
-                }}
-              />
-            </Card>
+            <FactsCard
+              of={{
+                Status: <LiveStatus cell={c} />,
+                Class: sentence(c.class),
+                Region: c.region,
+              }}
+            />
+
             <Brokers url={`${url}/brokers`} />
             <Capacity cell={c} />
             <Switches url={`${url}/maintenance`} cell={c} />

@@ -9,12 +9,12 @@ import { href, navigate, useParams, withQuery, type Params } from '../../lib/rou
 import { Confirm, FormButton, FormDialog, openDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, Form, Input, type Values } from '../../ui/form';
-import { Card, Facts, Page, Segmented } from '../../ui/layout';
+import { FactsCard, CardPage, Page, Segmented } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, Changes } from '../../ui/table';
 import { Badge, Status } from '../../ui/values';
 import { Levels } from '../cluster/limits';
-import { InviteDialog } from '../organization/cluster-roles';
+import { InviteButton } from '../organization/cluster-roles';
 import { Pauses } from '../cluster/paused';
 import { useRightsPreview } from '../organization/rights';
 import { confirmPlacement } from './capacity';
@@ -28,7 +28,7 @@ import { DeleteResource, resourceHref, ResourceLink, ScheduledDeletion, SlugInpu
 export function Clusters() {
   const { plan } = useParams();
   return (
-    <Page
+    <CardPage
       title="Clusters"
       about={
         plan ? (
@@ -41,10 +41,8 @@ export function Clusters() {
       }
       actions={<NewClusterButton />}
     >
-      <Card>
-        <ClusterList filter={{ plan }} />
-      </Card>
-    </Page>
+      <ClusterList filter={{ plan }} />
+    </CardPage>
   );
 }
 
@@ -82,11 +80,7 @@ export function ClusterList({ filter }: { filter: Params }) {
         { title: 'Plan', cell: planOf },
         { title: 'Cell', cell: (c) => c.cell },
         { title: 'Status', cell: statusOf },
-        actions((c) => (
-          <Opens label="Invite admin">
-            <InviteDialog cluster={admin`/clusters/${c.slug}`} slug={c.slug} role="admin" />
-          </Opens>
-        )),
+        actions((c) => <InviteButton cluster={admin`/clusters/${c.slug}`} slug={c.slug} role="admin" />),
       ]}
     />
   );
@@ -180,17 +174,16 @@ export function ClusterDetail() {
           <>
             <Pauses of={maintenance.data} />
             <ScheduledDeletion kind="cluster" id={id} of={c} />
-            <Card>
-              <Facts
-                of={{
-                  Status: statusOf(c),
-                  ...(c.status_reason && { Reason: c.status_reason }),
-                  Tenant: <ResourceLink kind="tenant" id={c.tenant} />,
-                  Plan: planOf(c),
-                  Cell: <ResourceLink kind="cell" id={c.cell} />,
-                }}
-              />
-            </Card>
+            <FactsCard
+              of={{
+                Status: statusOf(c),
+                ...(c.status_reason && { Reason: c.status_reason }),
+                Tenant: <ResourceLink kind="tenant" id={c.tenant} />,
+                Plan: planOf(c),
+                Cell: <ResourceLink kind="cell" id={c.cell} />,
+              }}
+            />
+
             <Segmented
               param="tab"
               value={tab}

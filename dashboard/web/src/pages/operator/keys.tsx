@@ -2,7 +2,7 @@ import { api } from '../../api/client';
 import { admin, type Key } from '../../api/control';
 import { FormButton } from '../../ui/dialog';
 import { Choices, Input, type Values } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { CardPage } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { ExpiryInput, keyColumns, Revoke, Secret } from '../cluster/keys';
@@ -31,7 +31,7 @@ async function create(values: Values) {
 
 export function OperatorKeys() {
   return (
-    <Page
+    <CardPage
       title="Operator keys"
       about="Credentials for queenctl and for scripts that use the admin API."
       actions={
@@ -42,14 +42,12 @@ export function OperatorKeys() {
         </FormButton>
       }
     >
-      <Card>
-        <SearchList<Key>
-          label="Operator keys"
-          rowId={(k) => k.id}
-          url={url}
-          columns={[...keyColumns, actions((k) => k.status === 'active' && <Revoke url={url} of={k} />)]}
-        />
-      </Card>
-    </Page>
+      <SearchList<Key>
+        label="Operator keys"
+        rowId={(k) => k.id}
+        url={url}
+        columns={[...keyColumns, actions((k) => k.status === 'active' && <Revoke url={url} of={k} />)]}
+      />
+    </CardPage>
   );
 }

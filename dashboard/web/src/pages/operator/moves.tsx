@@ -6,7 +6,7 @@ import { href, navigate } from '../../lib/router';
 import { Confirm, ConfirmButton, FormDialog } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Checkbox, Select, type Values } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { CardPage } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { Meter, Status, Time } from '../../ui/values';
@@ -35,57 +35,54 @@ interface MovePlan {
 
 export function Moves() {
   return (
-    <Page title="Moves" about="Clusters that move to another cell, and exports and imports.">
-      <Card>
-        <ListTable<Move>
-          label="Moves"
-          rowId={(m) => m.id}
-          url={admin`/moves`}
-          interval={live}
-          empty={
-            <Empty title="No moves yet">
-              Open a <a href={href('admin/clusters')}>cluster</a> and choose Move.
-            </Empty>
-          }
-          columns={[
-            {
-              title: 'Cluster',
-              cell: (m) => <strong>{m.cluster}</strong>,
-              note: (m) =>
-                [sentence(m.kind), m.from && `from ${m.from}`, m.to && `to ${m.to}`].filter(Boolean).join(' '),
-            },
-            {
-              title: 'State',
-              kind: 'wrap',
-              cell: (m) => <Status of={m.state} />,
-              note: (m) => m.error ?? m.waiting_for,
-            },
-            {
-              title: 'Progress',
-              cell: (m) => <Meter label="Progress" share={m.progress} />,
-              note: (m) => `${bytes(m.bytes_copied)} copied`,
-            },
-            { title: 'Pause', kind: 'numeric', cell: (m) => (m.pause_ms === null ? '–' : `${count(m.pause_ms)} ms`) },
-            { title: 'Started', cell: (m) => <Time at={m.created_at} /> },
-            actions(
-              (m) =>
-                (m.state === 'queued' || m.state === 'copying') && (
-                  <ConfirmButton
-                    label="Cancel job"
-                    dismiss="Keep job"
-                    target={{ Cluster: m.cluster }}
-                    count={`1 ${m.kind}`}
-                    run={() => api.post(admin`/moves/${m.id}/cancel`)}
-                    done="Job cancelled"
-                  >
-                    The cluster stays as it is, and what was copied is deleted.
-                  </ConfirmButton>
-                ),
-            ),
-          ]}
-        />
-      </Card>
-    </Page>
+    <CardPage title="Moves" about="Clusters that move to another cell, and exports and imports.">
+      <ListTable<Move>
+        label="Moves"
+        rowId={(m) => m.id}
+        url={admin`/moves`}
+        interval={live}
+        empty={
+          <Empty title="No moves yet">
+            Open a <a href={href('admin/clusters')}>cluster</a> and choose Move.
+          </Empty>
+        }
+        columns={[
+          {
+            title: 'Cluster',
+            cell: (m) => <strong>{m.cluster}</strong>,
+            note: (m) => [sentence(m.kind), m.from && `from ${m.from}`, m.to && `to ${m.to}`].filter(Boolean).join(' '),
+          },
+          {
+            title: 'State',
+            kind: 'wrap',
+            cell: (m) => <Status of={m.state} />,
+            note: (m) => m.error ?? m.waiting_for,
+          },
+          {
+            title: 'Progress',
+            cell: (m) => <Meter label="Progress" share={m.progress} />,
+            note: (m) => `${bytes(m.bytes_copied)} copied`,
+          },
+          { title: 'Pause', kind: 'numeric', cell: (m) => (m.pause_ms === null ? '–' : `${count(m.pause_ms)} ms`) },
+          { title: 'Started', cell: (m) => <Time at={m.created_at} /> },
+          actions(
+            (m) =>
+              (m.state === 'queued' || m.state === 'copying') && (
+                <ConfirmButton
+                  label="Cancel job"
+                  dismiss="Keep job"
+                  target={{ Cluster: m.cluster }}
+                  count={`1 ${m.kind}`}
+                  run={() => api.post(admin`/moves/${m.id}/cancel`)}
+                  done="Job cancelled"
+                >
+                  The cluster stays as it is, and what was copied is deleted.
+                </ConfirmButton>
+              ),
+          ),
+        ]}
+      />
+    </CardPage>
   );
 }
 

@@ -8,7 +8,7 @@ import { Empty, Loaded } from '../../ui/feedback';
 import { Findings, type Finding } from '../../ui/findings';
 import { Card, Page, Segmented, Stat } from '../../ui/layout';
 import { actions, numeric, Table, type Column, type TableProps } from '../../ui/table';
-import { Time } from '../../ui/values';
+import { Time, TimeNote } from '../../ui/values';
 import { CellStatus } from './cells';
 import { ChangePlanButton } from './change-plan';
 import { resourceHref, ResourceLink } from './resource';
@@ -105,11 +105,7 @@ const refusedColumns: Column<ClusterActivity>[] = [
     cell: (c) => (
       <>
         <a href={href('admin/refusals', { of: c.cluster })}>{causeOf(c) ?? 'Unknown'}</a>
-        {c.cause && (
-          <small>
-            Last on <Time at={c.cause.last_at} />
-          </small>
-        )}
+        <TimeNote label="Last on" at={c.cause?.last_at} />
       </>
     ),
   },

@@ -6,7 +6,7 @@ import { useQuery } from '../../api/query';
 import { count, plural, sentence } from '../../lib/format';
 import { Loaded, Notice } from '../../ui/feedback';
 import { Table, type Column, type TableProps } from '../../ui/table';
-import { Badge, Time } from '../../ui/values';
+import { Badge, TimeNote } from '../../ui/values';
 
 interface Impact {
   cluster: string;
@@ -185,11 +185,7 @@ function Effect(i: Impact) {
         </div>
       )}
       {i.delayed > 0 && <div>{plural(i.delayed, 'request')} delayed</div>}
-      {i.last_at && (
-        <small>
-          {i.seconds ? `During ${plural(i.seconds, 'second')}, last` : 'Last'} on <Time at={i.last_at} />
-        </small>
-      )}
+      <TimeNote label={i.seconds ? `During ${plural(i.seconds, 'second')}, last on` : 'Last on'} at={i.last_at} />
     </>
   );
 }

@@ -10,7 +10,7 @@ import { href, navigate, useParams } from '../../lib/router';
 import { Confirm, openDialog } from '../../ui/dialog';
 import { Loaded, toast } from '../../ui/feedback';
 import { Checkbox, Choices, Form, Input, Select, type Values } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { Card, CardPage, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { Changes, numeric, type Column } from '../../ui/table';
 import { Badge } from '../../ui/values';
@@ -67,7 +67,7 @@ export function PlanSelect({
 
 export function Plans() {
   return (
-    <Page
+    <CardPage
       title="Plans"
       about="Named sets of limits. A change applies to every cluster on the plan."
       actions={
@@ -77,31 +77,29 @@ export function Plans() {
         </a>
       }
     >
-      <Card>
-        <SearchList<Plan>
-          label="Plans"
-          rowId={(p) => p.code}
-          url={admin`/plans`}
-          columns={[
-            {
-              title: 'Plan',
-              cell: (p) => (
-                <>
-                  <ResourceLink kind="plan" id={p.code} /> {!p.active && <Badge>Retired</Badge>}
-                  <small>{p.price ? `${p.name}, ${describeFee(p.price)}` : p.name}</small>
-                </>
-              ),
-            },
-            ...headlineLimits.map((l): Column<Plan> => ({
-              title: l.label,
-              kind: 'numeric',
-              cell: (p) => showLimit(l, p.limits[l.field]),
-            })),
-            numeric('Clusters', (p) => p.clusters),
-          ]}
-        />
-      </Card>
-    </Page>
+      <SearchList<Plan>
+        label="Plans"
+        rowId={(p) => p.code}
+        url={admin`/plans`}
+        columns={[
+          {
+            title: 'Plan',
+            cell: (p) => (
+              <>
+                <ResourceLink kind="plan" id={p.code} /> {!p.active && <Badge>Retired</Badge>}
+                <small>{p.price ? `${p.name}, ${describeFee(p.price)}` : p.name}</small>
+              </>
+            ),
+          },
+          ...headlineLimits.map((l): Column<Plan> => ({
+            title: l.label,
+            kind: 'numeric',
+            cell: (p) => showLimit(l, p.limits[l.field]),
+          })),
+          numeric('Clusters', (p) => p.clusters),
+        ]}
+      />
+    </CardPage>
   );
 }
 

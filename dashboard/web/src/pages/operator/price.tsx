@@ -7,6 +7,7 @@ type Terms = Pick<Plan, 'price' | 'self_service'>;
 
 /** The part of the plan form that sells the plan. It is folded while the plan is not for sale. */
 export function PriceFields({ price, self_service }: Terms) {
+  const field = (name: keyof Price, label: string, hint: string) => ({ name, label, hint, initial: price?.[name] });
   return (
     <Card>
       <div class="stack">
@@ -14,34 +15,12 @@ export function PriceFields({ price, self_service }: Terms) {
           <summary>Price and self-service</summary>
           <div class="stack">
             <div class="fields">
-              <Input name="currency" label="Currency" hint="Such as EUR or USD." initial={price?.currency} />
-              <Input name="monthly_fee" label="Monthly fee" hint="Per cluster." initial={price?.monthly_fee} />
-              <AmountInput
-                name="included_messages"
-                label="Included messages"
-                kind="count"
-                hint="Per month."
-                initial={price?.included_messages}
-              />
-              <Input
-                name="per_million_messages"
-                label="Price per million messages"
-                hint="Beyond the included ones."
-                initial={price?.per_million_messages}
-              />
-              <AmountInput
-                name="included_bytes"
-                label="Included storage"
-                kind="bytes"
-                hint="Messages and KV entries."
-                initial={price?.included_bytes}
-              />
-              <Input
-                name="per_gib_month"
-                label="Price per GiB-month"
-                hint="Beyond the included storage."
-                initial={price?.per_gib_month}
-              />
+              <Input {...field('currency', 'Currency', 'Such as EUR or USD.')} />
+              <Input {...field('monthly_fee', 'Monthly fee', 'Per cluster.')} />
+              <AmountInput {...field('included_messages', 'Included messages', 'Per month.')} kind="count" />
+              <Input {...field('per_million_messages', 'Price per million messages', 'Beyond the included ones.')} />
+              <AmountInput {...field('included_bytes', 'Included storage', 'Messages and KV entries.')} kind="bytes" />
+              <Input {...field('per_gib_month', 'Price per GiB-month', 'Beyond the included storage.')} />
             </div>
             <Checkbox
               name="self_service"

@@ -7,10 +7,10 @@ import { useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
-import { ConfirmButton, FormButton, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Checkbox, Input, Select, type Values } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, FactsCard, CardPage, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { numeric } from '../../ui/table';
 import { Status, Time } from '../../ui/values';
@@ -24,35 +24,25 @@ import { DeleteResource, resourceHref, ResourceLink, ScheduledDeletion, SlugInpu
 
 export function Tenants() {
   return (
-    <Page
-      title="Tenants"
-      about="The customers or teams that own clusters."
-      actions={
-        <Opens label="New tenant" kind="create">
-          <NewTenant />
-        </Opens>
-      }
-    >
-      <Card>
-        <SearchList<Tenant>
-          label="Tenants"
-          rowId={(t) => t.id}
-          url={admin`/tenants`}
-          empty={
-            <Empty icon={Building2} title="No tenants yet">
-              Add a <a href={href('admin/cells')}>cell</a> if there is none, then create the first tenant.
-            </Empty>
-          }
-          columns={[
-            { title: 'Tenant', cell: (t) => <ResourceLink kind="tenant" id={t.slug} /> },
-            { title: 'Name', cell: (t) => t.name },
-            { title: 'Status', cell: (t) => <Status of={t.status} /> },
-            { title: 'Created', cell: (t) => <Time at={t.created_at} /> },
-            numeric('Clusters', (t) => t.clusters),
-          ]}
-        />
-      </Card>
-    </Page>
+    <CardPage title="Tenants" about="The customers or teams that own clusters." actions={<NewTenant />}>
+      <SearchList<Tenant>
+        label="Tenants"
+        rowId={(t) => t.id}
+        url={admin`/tenants`}
+        empty={
+          <Empty icon={Building2} title="No tenants yet">
+            Add a <a href={href('admin/cells')}>cell</a> if there is none, then create the first tenant.
+          </Empty>
+        }
+        columns={[
+          { title: 'Tenant', cell: (t) => <ResourceLink kind="tenant" id={t.slug} /> },
+          { title: 'Name', cell: (t) => t.name },
+          { title: 'Status', cell: (t) => <Status of={t.status} /> },
+          { title: 'Created', cell: (t) => <Time at={t.created_at} /> },
+          numeric('Clusters', (t) => t.clusters),
+        ]}
+      />
+    </CardPage>
   );
 }
 
@@ -80,7 +70,7 @@ function NewTenant() {
     return confirmPlacement(cluster, 'Tenant created. Next, invite its admin.');
   }
   return (
-    <FormDialog title="New tenant" submit="Create tenant" onSubmit={create}>
+    <FormButton label="New tenant" kind="create" submit="Create tenant" onSubmit={create}>
       <SlugInput />
       <Input name="name" label="Name" />
       <div class="fields">
@@ -93,7 +83,7 @@ function NewTenant() {
         hint="Owners create and delete clusters, and can close the account."
         initial
       />
-    </FormDialog>
+    </FormButton>
   );
 }
 
@@ -173,22 +163,21 @@ export function TenantDetail() {
         {(t) => (
           <>
             <ScheduledDeletion kind="tenant" id={id} of={t} />
-            <Card>
-              <Facts
-                of={{
-                  Status: <Status of={t.status} />,
-                  ...(t.status_reason && { Reason: t.status_reason }),
-                  'Time zone': t.time_zone,
-                  ...(t.max_clusters && { 'Cluster limit': t.max_clusters }),
-                  ...(t.external_id && { 'External ID': t.external_id }),
-                  Created: <Time at={t.created_at} />,
-                  ...(session.get().me?.billing && {
-                    Billing: <a href={href('admin/statements', { tenant: id })}>Cost and statements</a>,
-                  }),
-                  Activity: <a href={href('admin/audit', { tenant: id })}>Audit entries</a>,
-                }}
-              />
-            </Card>
+            <FactsCard
+              of={{
+                Status: <Status of={t.status} />,
+                ...(t.status_reason && { Reason: t.status_reason }),
+                'Time zone': t.time_zone,
+                ...(t.max_clusters && { 'Cluster limit': t.max_clusters }),
+                ...(t.external_id && { 'External ID': t.external_id }),
+                Created: <Time at={t.created_at} />,
+                ...(session.get().me?.billing && {
+                  Billing: <a href={href('admin/statements', { tenant: id })}>Cost and statements</a>,
+                }),
+                Activity: <a href={href('admin/audit', { tenant: id })}>Audit entries</a>,
+              }}
+            />
+
             <Card title="Clusters" actions={<NewClusterButton tenant={id} />}>
               <ClusterList filter={{ tenant: id }} />
             </Card>

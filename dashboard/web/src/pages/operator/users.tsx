@@ -6,7 +6,7 @@ import { href, useParams } from '../../lib/router';
 import { ConfirmButton, editOrCreate, FormButton } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Checkbox, Input, type Values } from '../../ui/form';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, FactsCard, Page } from '../../ui/layout';
 import { ListTable, SearchList } from '../../ui/list';
 import { Table } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
@@ -117,16 +117,15 @@ export function UserDetail() {
       <Loaded query={query}>
         {(u) => (
           <>
-            <Card>
-              <Facts
-                of={{
-                  Tenant: u.tenant_slug && <ResourceLink kind="tenant" id={u.tenant_slug} />,
-                  'Two-factor': u.totp_enabled ? 'On' : 'Off',
-                  'Single sign-on': u.sso_linked ? 'Linked' : 'Not linked',
-                  'Last login': <Time at={u.last_login_at} absent="Never" />,
-                }}
-              />
-            </Card>
+            <FactsCard
+              of={{
+                Tenant: u.tenant_slug && <ResourceLink kind="tenant" id={u.tenant_slug} />,
+                'Two-factor': u.totp_enabled ? 'On' : 'Off',
+                'Single sign-on': u.sso_linked ? 'Linked' : 'Not linked',
+                'Last login': <Time at={u.last_login_at} absent="Never" />,
+              }}
+            />
+
             <Card title="Roles" actions={u.is_operator && <Badge tone="info">Operator</Badge>}>
               <Table
                 label="Roles"

@@ -24,7 +24,6 @@ export function BillingButton(props: PersonProps) {
       label={billing ? 'End billing access' : 'Give billing access'}
       harmless={!billing}
       {...aboutPerson(props)}
-      frame={props.tenant.frame}
       run={toggle}
       done="Billing access changed"
     >

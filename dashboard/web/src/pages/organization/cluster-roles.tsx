@@ -1,7 +1,7 @@
 import type { Invite } from '../../api/accounts';
 import { api } from '../../api/client';
 import { session } from '../../api/session';
-import { Confirm, ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Choices, Select, type Values } from '../../ui/form';
 import { EmailInput, readNewEmail } from '../account/email';
 import { linkResult, ResetPassword } from '../account/links';
@@ -16,14 +16,15 @@ const roles = {
 };
 
 /** `cluster` is the console API, or a cluster in the admin API. */
-export function InviteDialog({ cluster, slug, role }: { cluster: string; slug: string; role: string }) {
+export function InviteButton({ cluster, slug, role }: { cluster: string; slug: string; role: string }) {
   async function invite(values: Values) {
     const body = { email: readNewEmail(values), role: values.text('role') };
     const { email, link } = await api.post<Invite>(`${cluster}/invites`, body);
     return link ? linkResult(email, link) : `${email} already has an account and was added`;
   }
+  const button = role === 'admin' ? { label: 'Invite admin' } : ({ label: 'Invite member', kind: 'create' } as const);
   return (
-    <FormDialog title={`Invite a member to ${slug}`} submit="Invite" onSubmit={invite}>
+    <FormButton {...button} title={`Invite a member to ${slug}`} submit="Invite" onSubmit={invite}>
       <EmailInput />
       <Select
         name="role"
@@ -33,7 +34,7 @@ export function InviteDialog({ cluster, slug, role }: { cluster: string; slug: s
           Object.entries(roles).map(([name, about]) => [name, `${name}: ${about.toLowerCase()}`]),
         )}
       />
-    </FormDialog>
+    </FormButton>
   );
 }
 

@@ -15,7 +15,7 @@ import { Card, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { SupportLink } from '../../ui/support';
 import { actions } from '../../ui/table';
-import { Badge, Status, Time } from '../../ui/values';
+import { Badge, Status, Time, TimeNote } from '../../ui/values';
 import { DeleteDialog, UndoDeletion } from './deletion';
 import { useRightsPreview } from './rights';
 
@@ -107,9 +107,7 @@ const ClusterStatus = ({ status, delete_at, place_freed }: Cluster) =>
   delete_at && status !== 'deleting' ? (
     <>
       <Badge tone="warn">Deletion scheduled</Badge>
-      <small>
-        <Time at={delete_at} />
-      </small>
+      <TimeNote at={delete_at} />
       {place_freed && <small>Does not count towards your limit</small>}
     </>
   ) : (

@@ -6,7 +6,7 @@ import { Checkbox, type Values } from '../../ui/form';
 import { aboutPerson, type PersonProps } from './tenant-api';
 
 export function OwnershipButton(props: PersonProps) {
-  const { url, frame } = props.tenant;
+  const { url } = props.tenant;
   const { email, owner } = props.person;
   const { me } = session.get();
   const end = (user = '') => api.delete(url + path`/owners/${user}`);
@@ -16,18 +16,12 @@ export function OwnershipButton(props: PersonProps) {
     return `${email} is now an owner`;
   }
   return owner ? (
-    <ConfirmButton
-      label="End ownership"
-      {...aboutPerson(props)}
-      frame={frame}
-      run={() => end(email)}
-      done="Ownership ended"
-    >
+    <ConfirmButton label="End ownership" {...aboutPerson(props)} run={() => end(email)} done="Ownership ended">
       They stay an admin of every cluster. If you use a billing role, they keep billing only with that role.
     </ConfirmButton>
   ) : (
     <Opens label="Make owner">
-      <Confirm title="Make owner" harmless {...aboutPerson(props)} frame={frame} onSubmit={add}>
+      <Confirm title="Make owner" harmless {...aboutPerson(props)} onSubmit={add}>
         <p>Owners are admins of every cluster. They create and delete clusters, and can close the account.</p>
         {!me?.is_operator && (
           <Checkbox name="hand_over" label="Hand over" hint="You stop being an owner, and stay an admin." />

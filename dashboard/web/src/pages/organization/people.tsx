@@ -8,7 +8,7 @@ import { ListTable, SearchList } from '../../ui/list';
 import { actions, Table } from '../../ui/table';
 import { Badge, Badges, Time } from '../../ui/values';
 import { BillingButton, BillingRule } from './billing-role';
-import { ClusterActions, InviteDialog } from './cluster-roles';
+import { ClusterActions, InviteButton } from './cluster-roles';
 import { OwnershipButton } from './owners';
 import { RemovePerson } from './remove-person';
 import { tenantApi, type Person, type PersonCluster, type PersonProps, type TenantApi } from './tenant-api';
@@ -29,14 +29,7 @@ export function People() {
           ? `Everyone with access to the organization ${tenant.slug}.`
           : 'Everyone with access to this cluster. Owners see the whole organization.'
       }
-      actions={
-        cluster &&
-        !isClosed() && (
-          <Opens label="Invite member" kind="create">
-            <InviteDialog cluster={tenant.url} slug={cluster.slug} role="viewer" />
-          </Opens>
-        )
-      }
+      actions={cluster && !isClosed() && <InviteButton cluster={tenant.url} slug={cluster.slug} role="viewer" />}
     >
       <PeopleCard tenant={tenant} />
       {seesAllClusters() && <TwoFactorRule tenant={tenant.slug} />}

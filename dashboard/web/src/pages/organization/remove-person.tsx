@@ -37,7 +37,6 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
       title={cluster ? 'Remove from cluster' : 'Remove everywhere'}
       {...aboutPerson(props, cluster)}
       count={{ data: data && affects.filter(Boolean).join(': '), error }}
-      frame={cluster ? undefined : tenant.frame}
       typed={cluster && person.email}
       wide={person.clusters.some((c) => c.key_count)}
       onSubmit={remove}

@@ -38,9 +38,10 @@ export interface PersonProps {
   person: Person;
 }
 
-/** What a confirmation says about a change to one person. */
+/** What a confirmation says about a change to one person. Only changes beyond one cluster are sensitive. */
 export const aboutPerson = ({ tenant, person }: PersonProps, cluster?: string) => ({
   scope: 'organization' as const,
   target: { Organization: tenant.slug, Cluster: cluster, Person: person.email },
   count: '1 person',
+  frame: cluster ? FormDialog : tenant.frame,
 });

@@ -1,7 +1,7 @@
 import { useCallback, useEffect, useState } from 'preact/hooks';
 import { backlogSamples, type BacklogHistory } from '../../api/backlog';
 import { api } from '../../api/client';
-import { slow, useQuery } from '../../api/query';
+import { mapQuery, slow, useQuery, type Query } from '../../api/query';
 import type { Counts } from '../../api/queues';
 import { clusterRates, queueRates } from '../../api/throughput';
 import { useParams, withQuery } from '../../lib/router';
@@ -16,6 +16,17 @@ const maxBacklogSamples = 200;
 
 const minutesAgo = (minutes: string) => new Date(Date.now() - Number(minutes) * 60_000).toISOString();
 
+function Graph({ series, query, ...card }: { title: string; about: string; series: string[]; query: Query<Sample[]> }) {
+  const { minutes = '15' } = useParams();
+  return (
+    <Card {...card} actions={<Segmented param="minutes" value={minutes} options={ranges} />}>
+      <Loaded query={query}>
+        {(samples) => <Chart label={card.title} series={series} samples={samples} minutes={Number(minutes)} />}
+      </Loaded>
+    </Card>
+  );
+}
+
 export function Throughput({ queue }: { queue?: string }) {
   const { minutes = '15' } = useParams();
   const load = useCallback(
@@ -28,19 +39,7 @@ export function Throughput({ queue }: { queue?: string }) {
     [minutes, queue],
   );
   const query = useQuery(queue ? '/api/v1/analytics/queue-ops' : '/api/v1/status/analytics', slow, load);
-  return (
-    <Card
-      title="Throughput"
-      about="Messages per second"
-      actions={<Segmented param="minutes" value={minutes} options={ranges} />}
-    >
-      <Loaded query={query}>
-        {(samples) => (
-          <Chart label="Throughput" series={throughputSeries} samples={samples} minutes={Number(minutes)} />
-        )}
-      </Loaded>
-    </Card>
-  );
+  return <Graph title="Throughput" about="Messages per second" series={throughputSeries} query={query} />;
 }
 
 /**
@@ -63,20 +62,9 @@ export function Backlog({ queue, counts, createdAt }: { queue?: string; counts: 
       return [...old.slice(-maxBacklogSamples), ...gap, [now, counts.pending, counts.processing]];
     });
   }, [counts]);
-  return (
-    <Card
-      title="Backlog"
-      about="Unfinished jobs"
-      actions={<Segmented param="minutes" value={minutes} options={ranges} />}
-    >
-      <Loaded query={history}>
-        {(stored) => {
-          const before = backlogSamples(stored, createdAt).filter(([time]) => time < (samples[0]?.[0] ?? Infinity));
-          return (
-            <Chart label="Backlog" series={backlogSeries} samples={[...before, ...samples]} minutes={Number(minutes)} />
-          );
-        }}
-      </Loaded>
-    </Card>
-  );
+  const query = mapQuery(history, (stored) => {
+    const before = backlogSamples(stored, createdAt).filter(([time]) => time < (samples[0]?.[0] ?? Infinity));
+    return [...before, ...samples];
+  });
+  return <Graph title="Backlog" about="Unfinished jobs" series={backlogSeries} query={query} />;
 }

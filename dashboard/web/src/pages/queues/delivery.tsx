@@ -6,7 +6,7 @@ import { showName } from '../../lib/names';
 import { href, withQuery } from '../../lib/router';
 import { Card } from '../../ui/layout';
 import { numeric, Table, type Column } from '../../ui/table';
-import { Ago, Badge, Status, Time } from '../../ui/values';
+import { Ago, Badge, Status, Time, TimeNote } from '../../ui/values';
 
 export const GroupLink = ({ group, queue }: { group: string; queue: string }) => (
   <a href={href('groups/detail', { group, queue })}>{groupLabel(group)}</a>
@@ -70,9 +70,7 @@ export function NextAttempt({ of }: { of: Delivery }) {
     return (
       <>
         <Badge tone="info">Running</Badge>
-        <small>
-          until <Time at={of.leaseExpiresAt} />
-        </small>
+        <TimeNote label="until" at={of.leaseExpiresAt} />
       </>
     );
   if (of.retryAt) return <Time at={of.retryAt} />;

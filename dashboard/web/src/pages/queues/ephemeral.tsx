@@ -6,10 +6,10 @@ import { can } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams } from '../../lib/router';
-import { Confirm, ConfirmButton, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Input, Select, type Values } from '../../ui/form';
-import { Card, Page, Stat } from '../../ui/layout';
+import { Card, CardPage, Page, Stat } from '../../ui/layout';
 import { actions, linked, numeric, SearchTable } from '../../ui/table';
 import { Badge } from '../../ui/values';
 
@@ -41,44 +41,34 @@ interface Depth {
 export function EphemeralQueues() {
   const query = useSizedQuery<{ queues: Queue[] }>('/api/v1/ephemeral/queues', (r) => r.queues.length);
   return (
-    <Page
+    <CardPage
       title="Ephemeral queues"
       about="Held in a broker's memory. Their messages are lost when it stops."
-      actions={
-        <Opens label="Declare queue" kind="primary" needs="admin">
-          <Configure />
-        </Opens>
-      }
+      actions={<Configure />}
     >
-      <Card>
-        <SearchTable<Queue>
-          label="Ephemeral queues"
-          rowId={(q) => q.queue}
-          rows={mapQuery(query, (list) => list.queues)}
-          text={(q) => q.queue}
-          empty={
-            <Empty title="No ephemeral queues yet" guide="/docs/guides/ephemeral">
-              The first push or pop creates one.
-            </Empty>
-          }
-          columns={[
-            linked('Queue', 'queue', ({ queue }) => href('ephemeral/detail', { queue })),
-            { title: 'Tier', value: (q) => q.tier, cell: (q) => <Badge>{sentence(q.tier)}</Badge> },
-            numeric('Messages', (q) => q.depth),
-            numeric('Size', (q) => q.bytes, bytes),
-            numeric('Groups', (q) => q.groups),
-            numeric('Evicted', (q) => q.drops.bounds),
-            numeric('Expired', (q) => q.drops.ttl),
-            numeric('Failed', (q) => q.drops.retry),
-            actions((q) => (
-              <Opens label="Configure" needs="admin">
-                <Configure existing={q} />
-              </Opens>
-            )),
-          ]}
-        />
-      </Card>
-    </Page>
+      <SearchTable<Queue>
+        label="Ephemeral queues"
+        rowId={(q) => q.queue}
+        rows={mapQuery(query, (list) => list.queues)}
+        text={(q) => q.queue}
+        empty={
+          <Empty title="No ephemeral queues yet" guide="/docs/guides/ephemeral">
+            The first push or pop creates one.
+          </Empty>
+        }
+        columns={[
+          linked('Queue', 'queue', ({ queue }) => href('ephemeral/detail', { queue })),
+          { title: 'Tier', value: (q) => q.tier, cell: (q) => <Badge>{sentence(q.tier)}</Badge> },
+          numeric('Messages', (q) => q.depth),
+          numeric('Size', (q) => q.bytes, bytes),
+          numeric('Groups', (q) => q.groups),
+          numeric('Evicted', (q) => q.drops.bounds),
+          numeric('Expired', (q) => q.drops.ttl),
+          numeric('Failed', (q) => q.drops.retry),
+          actions((q) => <Configure existing={q} />),
+        ]}
+      />
+    </CardPage>
   );
 }
 
@@ -92,9 +82,12 @@ function Configure({ existing }: { existing?: Queue }) {
     return 'Options saved';
   }
   return (
-    <FormDialog
+    <FormButton
+      label={existing ? 'Configure' : 'Declare queue'}
+      kind={existing ? undefined : 'primary'}
+      needs="admin"
       title={existing ? `Configure ${showName(existing.queue)}` : 'Declare queue'}
-      submit="Save"
+
       onSubmit={save}
     >
       {!existing && <Input name="queue" label="Name" required />}
@@ -114,7 +107,7 @@ function Configure({ existing }: { existing?: Queue }) {
           initial={existing?.options[name]}
         />
       ))}
-    </FormDialog>
+    </FormButton>
   );
 }
 

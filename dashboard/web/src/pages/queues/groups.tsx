@@ -10,7 +10,7 @@ import { href, navigate, useParams, withQuery } from '../../lib/router';
 import { Confirm, ConfirmButton, Opens, type Names } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Input, Select, type Values } from '../../ui/form';
-import { Card, Page, Stat } from '../../ui/layout';
+import { Card, CardPage, Page, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable, Table, type Column } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
 import { BlockedPartitions, groupColumns, GroupLink, jobsHref } from './delivery';
@@ -51,26 +51,24 @@ export function QueueGroups({ queue }: { queue: string }) {
 
 export function Groups() {
   return (
-    <Page title="Consumer groups" about="Each group reads a queue at its own pace." actions={<ScrapeHelp />}>
-      <Card>
-        <SearchTable<Group>
-          label="Groups"
-          rowId={(g) => [g.queue, g.name]}
-          rows={useGroups()}
-          text={(g) => `${groupLabel(g.name)} ${g.queue}`}
-          empty={
-            <Empty title="No consumer groups yet" guide="/docs/guides/consume">
-              A group appears when it first polls a queue.
-            </Empty>
-          }
-          columns={[
-            nameColumn,
-            { title: 'Queue', value: (g) => g.queue, cell: (g) => showName(g.queue) },
-            ...groupColumns,
-          ]}
-        />
-      </Card>
-    </Page>
+    <CardPage title="Consumer groups" about="Each group reads a queue at its own pace." actions={<ScrapeHelp />}>
+      <SearchTable<Group>
+        label="Groups"
+        rowId={(g) => [g.queue, g.name]}
+        rows={useGroups()}
+        text={(g) => `${groupLabel(g.name)} ${g.queue}`}
+        empty={
+          <Empty title="No consumer groups yet" guide="/docs/guides/consume">
+            A group appears when it first polls a queue.
+          </Empty>
+        }
+        columns={[
+          nameColumn,
+          { title: 'Queue', value: (g) => g.queue, cell: (g) => showName(g.queue) },
+          ...groupColumns,
+        ]}
+      />
+    </CardPage>
   );
 }
 

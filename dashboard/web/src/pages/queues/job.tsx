@@ -7,7 +7,7 @@ import { count } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, useParams, visit } from '../../lib/router';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, FactsCard, Page } from '../../ui/layout';
 import { actions, Table } from '../../ui/table';
 import { Status, Time } from '../../ui/values';
 import { ReplayButton } from './dead-letters';
@@ -69,20 +69,19 @@ export function JobDetail() {
                   {m.lastError && <small class="error-text">It had failed with: {m.lastError}</small>}
                 </Notice>
               )}
-              <Card>
-                <Facts
-                  of={{
-                    State: <Status of={m.state} />,
-                    Queue: <QueueLink queue={m.queue} />,
-                    Partition: showName(m.partition),
-                    Offset: m.offset,
-                    'Transaction ID': <code>{showName(transactionId)}</code>,
-                    'Message ID': <code>{m.id}</code>,
-                    Pushed: <Time at={m.createdAt} />,
-                    Producer: m.producerSub && <Producer subject={m.producerSub} />,
-                  }}
-                />
-              </Card>
+              <FactsCard
+                of={{
+                  State: <Status of={m.state} />,
+                  Queue: <QueueLink queue={m.queue} />,
+                  Partition: showName(m.partition),
+                  Offset: m.offset,
+                  'Transaction ID': <code>{showName(transactionId)}</code>,
+                  'Message ID': <code>{m.id}</code>,
+                  Pushed: <Time at={m.createdAt} />,
+                  Producer: m.producerSub && <Producer subject={m.producerSub} />,
+                }}
+              />
+
               <Deliveries of={m} />
               <Card title="Payload">
                 <PayloadView of={m} />

@@ -6,10 +6,10 @@ import { bytes } from '../../lib/format';
 import { indent } from '../../lib/json';
 import { showName } from '../../lib/names';
 import { href, useParams, withQuery } from '../../lib/router';
-import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, Dialog, editOrCreate, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { CardPage } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions, NoMatches, numeric } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
@@ -17,23 +17,17 @@ import { Code, Time } from '../../ui/values';
 export function KeyValue() {
   const { namespace, prefix } = useParams();
   return (
-    <Page
+    <CardPage
       title="Key-value store"
       about="State, counters and markers of finished steps. Held locks are in the namespace queen-locks."
-      actions={
-        <Opens label="New key" kind="create" needs="producer">
-          <EditKey ns={namespace} />
-        </Opens>
-      }
+      actions={<EditKey ns={namespace} />}
     >
-      <Card>
-        <Filters>
-          <Input name="namespace" label="Namespace" placeholder="All" initial={namespace} />
-          {namespace && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
-        </Filters>
-        {namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}
-      </Card>
-    </Page>
+      <Filters>
+        <Input name="namespace" label="Namespace" placeholder="All" initial={namespace} />
+        {namespace && <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />}
+      </Filters>
+      {namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}
+    </CardPage>
   );
 }
 
@@ -94,13 +88,9 @@ function Inspect({ ns, name }: { ns: string; name: string }) {
           ) : (
             <div class="stack">
               <Code label="Value" text={indent(entry.value)} />
-              {can('producer') && (
-                <div class="row">
-                  <Opens label="Edit">
-                    <EditKey ns={ns} entry={entry} />
-                  </Opens>
-                </div>
-              )}
+              <div class="row">
+                <EditKey ns={ns} entry={entry} />
+              </div>
             </div>
           )
         }
@@ -123,8 +113,9 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
     await run({ op: 'put', ...target, ...readExpiry(values) }, values.text('value'));
     return 'Key saved';
   }
+  const button = editOrCreate(entry ? showName(entry.key) : 'key', entry);
   return (
-    <FormDialog title={entry ? `Edit ${showName(entry.key)}` : 'New key'} submit="Save key" onSubmit={save}>
+    <FormButton {...button} needs="producer" submit="Save key" onSubmit={save}>
       {!entry && (
         <div class="fields">
           <Input name="ns" label="Namespace" required initial={ns} />
@@ -142,7 +133,7 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
         hint='For example 30 min, 7 d or "never".'
         initial={entry?.expiresAt === null ? 'never' : undefined}
       />
-    </FormDialog>
+    </FormButton>
   );
 }
 

@@ -9,7 +9,7 @@ import { href, navigate, withQuery } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Checkbox, Input, type Values } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { CardPage } from '../../ui/layout';
 import { numeric, SearchTable, type Column } from '../../ui/table';
 import { useProposedRetention } from './storage';
 
@@ -56,7 +56,7 @@ export function Queues() {
       (n) => (n < 0 ? '–' : n > 0 && n < 0.1 ? '<0.1' : count(n)),
     );
   return (
-    <Page
+    <CardPage
       title="Queues"
       about="Open a queue to see its jobs, groups and options. Rates are those of the last full minute."
       actions={
@@ -72,41 +72,39 @@ export function Queues() {
         </>
       }
     >
-      <Card>
-        <SearchTable<QueueSummary>
-          label="Queues"
-          rowId={(q) => q.name}
-          rows={mapQuery(query, (list) => list.queues)}
-          text={(q) => `${q.name} ${q.namespace} ${q.task}`}
-          empty={<NoQueues />}
-          columns={[
-            {
-              title: 'Queue',
-              value: (q) => q.name,
-              cell: (q) => <QueueLink queue={q.name} />,
-              note: (q) => q.namespace && showName(q.namespace),
-            },
-            rate('Pushed/s', 'pushPerSecond'),
-            rate('Delivered/s', 'popPerSecond'),
-            numeric('Backlog', (q) => q.messages.pending),
-            numeric('Running', (q) => q.messages.processing),
-            {
-              ...numeric('Dead letters', (q) => q.messages.deadLetter),
-              cell: ({ name, messages: { deadLetter } }) =>
-                deadLetter ? <a href={href('dead-letters', { queue: name })}>{count(deadLetter)}</a> : deadLetter,
-            },
-            numeric(
-              'Delayed',
-              (q) => q.messages.delayed ?? -1,
-              (n) => (n < 0 ? '–' : count(n)),
-            ),
-            numeric('Partitions', (q) => q.partitions),
-            numeric('Stored', (q) => q.messages.total),
-            numeric('Size', (q) => q.retainedBytes, bytes),
-          ]}
-        />
-      </Card>
-    </Page>
+      <SearchTable<QueueSummary>
+        label="Queues"
+        rowId={(q) => q.name}
+        rows={mapQuery(query, (list) => list.queues)}
+        text={(q) => `${q.name} ${q.namespace} ${q.task}`}
+        empty={<NoQueues />}
+        columns={[
+          {
+            title: 'Queue',
+            value: (q) => q.name,
+            cell: (q) => <QueueLink queue={q.name} />,
+            note: (q) => q.namespace && showName(q.namespace),
+          },
+          rate('Pushed/s', 'pushPerSecond'),
+          rate('Delivered/s', 'popPerSecond'),
+          numeric('Backlog', (q) => q.messages.pending),
+          numeric('Running', (q) => q.messages.processing),
+          {
+            ...numeric('Dead letters', (q) => q.messages.deadLetter),
+            cell: ({ name, messages: { deadLetter } }) =>
+              deadLetter ? <a href={href('dead-letters', { queue: name })}>{count(deadLetter)}</a> : deadLetter,
+          },
+          numeric(
+            'Delayed',
+            (q) => q.messages.delayed ?? -1,
+            (n) => (n < 0 ? '–' : count(n)),
+          ),
+          numeric('Partitions', (q) => q.partitions),
+          numeric('Stored', (q) => q.messages.total),
+          numeric('Size', (q) => q.retainedBytes, bytes),
+        ]}
+      />
+    </CardPage>
   );
 }
 

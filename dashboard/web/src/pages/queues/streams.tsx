@@ -7,7 +7,7 @@ import { showName } from '../../lib/names';
 import { here, href, navigate, useParams, withQuery } from '../../lib/router';
 import { ConfirmButton } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
-import { Card, Facts, Page } from '../../ui/layout';
+import { Card, FactsCard, CardPage, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { linked, numeric, pageSize, SearchTable } from '../../ui/table';
 import { Time } from '../../ui/values';
@@ -49,29 +49,27 @@ function readState<T>(url: string) {
 
 export function Streams() {
   return (
-    <Page title="Streams" about="Queries that read a queue, keep state and write results exactly once.">
-      <Card>
-        <SearchTable<StreamQuery>
-          label="Queries"
-          rowId={(q) => q.query_id}
-          rows={useQueries()}
-          text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
-          empty={
-            <Empty title="No stream queries yet" guide="/docs/guides/streams">
-              A query appears when its runner first starts.
-            </Empty>
-          }
-          columns={[
-            linked('Query', 'name', ({ name }) => href('streams/detail', { name })),
-            { title: 'Source', cell: (q) => q.source_queue },
-            { title: 'Sink', cell: (q) => q.sink_queue || '–' },
-            numeric('State keys', (q) => q.state_keys),
-            numeric('State size', (q) => q.state_bytes, bytes),
-            { title: 'Last write', cell: (q) => <Time at={q.last_write_at} /> },
-          ]}
-        />
-      </Card>
-    </Page>
+    <CardPage title="Streams" about="Queries that read a queue, keep state and write results exactly once.">
+      <SearchTable<StreamQuery>
+        label="Queries"
+        rowId={(q) => q.query_id}
+        rows={useQueries()}
+        text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
+        empty={
+          <Empty title="No stream queries yet" guide="/docs/guides/streams">
+            A query appears when its runner first starts.
+          </Empty>
+        }
+        columns={[
+          linked('Query', 'name', ({ name }) => href('streams/detail', { name })),
+          { title: 'Source', cell: (q) => q.source_queue },
+          { title: 'Sink', cell: (q) => q.sink_queue || '–' },
+          numeric('State keys', (q) => q.state_keys),
+          numeric('State size', (q) => q.state_bytes, bytes),
+          { title: 'Last write', cell: (q) => <Time at={q.last_write_at} /> },
+        ]}
+      />
+    </CardPage>
   );
 }
 
@@ -106,17 +104,16 @@ function Details({ query }: { query: StreamQuery }) {
   const { query_id } = query;
   return (
     <>
-      <Card>
-        <Facts
-          of={{
-            Source: <QueueLink queue={query.source_queue} />,
-            Sink: query.sink_queue ? <QueueLink queue={query.sink_queue} /> : '–',
-            'Configuration hash': query.config_hash,
-            'State keys': count(query.state_keys),
-            'State size': bytes(query.state_bytes),
-          }}
-        />
-      </Card>
+      <FactsCard
+        of={{
+          Source: <QueueLink queue={query.source_queue} />,
+          Sink: query.sink_queue ? <QueueLink queue={query.sink_queue} /> : '–',
+          'Configuration hash': query.config_hash,
+          'State keys': count(query.state_keys),
+          'State size': bytes(query.state_bytes),
+        }}
+      />
+
       {!can('consumer') ? (
         <Empty title="Reading state needs the consumer or admin role" />
       ) : partition_id ? (

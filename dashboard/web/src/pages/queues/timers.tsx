@@ -7,7 +7,7 @@ import type { Payload } from '../../api/queues';
 import { count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, setParams, useParams, withQuery } from '../../lib/router';
-import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { ConfirmButton, Dialog, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts } from '../../ui/layout';
@@ -72,11 +72,7 @@ export function Timers() {
       id="timers"
       title="Timers"
       about="Messages that will be pushed at a later time."
-      actions={
-        <Opens label="New timer" kind="create" needs="producer">
-          <Schedule queue={queue} />
-        </Opens>
-      }
+      actions={<Schedule queue={queue} />}
     >
       <Filters>
         <Input name="queue" label="Queue" placeholder="All" initial={queue} />
@@ -189,7 +185,7 @@ async function schedule(values: Values) {
 }
 
 const Schedule = ({ queue }: { queue?: string }) => (
-  <FormDialog title="Schedule a message" submit="Schedule" onSubmit={schedule}>
+  <FormButton label="New timer" kind="create" needs="producer" submit="Schedule" onSubmit={schedule}>
     <div class="fields">
       <Input name="queue" label="Queue" required initial={queue} />
       <Input name="partition" label="Partition" placeholder="Default" />
@@ -198,5 +194,5 @@ const Schedule = ({ queue }: { queue?: string }) => (
     </div>
     <TextArea name="payload" label="Payload" required initial="{}" />
     <HeadersField />
-  </FormDialog>
+  </FormButton>
 );

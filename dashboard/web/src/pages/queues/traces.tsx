@@ -7,7 +7,7 @@ import { showName } from '../../lib/names';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
-import { Card, Page } from '../../ui/layout';
+import { CardPage } from '../../ui/layout';
 import { numeric, OffsetPager, pageSize, Table, useOffset } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
 
@@ -55,36 +55,34 @@ export function Traces() {
     withQuery(url, { limit: pageSize, offset }),
   );
   return (
-    <Page title="Traces" about="Follow one piece of work across messages and queues.">
-      <Card>
-        <Filters>
-          <Input name="name" label="Trace name" placeholder="All" initial={name} />
-          <input type="hidden" name="offset" />
-        </Filters>
-        <Loaded query={query}>
-          {(page) => (
-            <>
-              {'traces' in page ? (
-                <Timeline events={page.traces} />
-              ) : (
-                <Table<TraceName>
-                  label="Traces"
-                  rowId={(t) => t.trace_name}
-                  rows={page.trace_names}
-                  empty={<NoTraces />}
-                  columns={[
-                    { title: 'Name', cell: (t) => <a href={href('traces', { name: t.trace_name })}>{t.trace_name}</a> },
-                    { title: 'Last event', cell: (t) => <Time at={t.last_seen} /> },
-                    numeric('Events', (t) => t.trace_count),
-                    numeric('Messages', (t) => t.message_count),
-                  ]}
-                />
-              )}
-              <OffsetPager offset={offset} total={page.total} />
-            </>
-          )}
-        </Loaded>
-      </Card>
-    </Page>
+    <CardPage title="Traces" about="Follow one piece of work across messages and queues.">
+      <Filters>
+        <Input name="name" label="Trace name" placeholder="All" initial={name} />
+        <input type="hidden" name="offset" />
+      </Filters>
+      <Loaded query={query}>
+        {(page) => (
+          <>
+            {'traces' in page ? (
+              <Timeline events={page.traces} />
+            ) : (
+              <Table<TraceName>
+                label="Traces"
+                rowId={(t) => t.trace_name}
+                rows={page.trace_names}
+                empty={<NoTraces />}
+                columns={[
+                  { title: 'Name', cell: (t) => <a href={href('traces', { name: t.trace_name })}>{t.trace_name}</a> },
+                  { title: 'Last event', cell: (t) => <Time at={t.last_seen} /> },
+                  numeric('Events', (t) => t.trace_count),
+                  numeric('Messages', (t) => t.message_count),
+                ]}
+              />
+            )}
+            <OffsetPager offset={offset} total={page.total} />
+          </>
+        )}
+      </Loaded>
+    </CardPage>
   );
 }
