@@ -153,7 +153,6 @@ function StatementPage({ api, parent }: { api: string; parent: [label: string, p
                 Issued: <Time at={s.issued_at} />,
               }}
             />
-
             <Card title="Line items">
               <Lines {...s} zone={s.time_zone} />
             </Card>

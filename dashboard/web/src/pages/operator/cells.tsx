@@ -171,7 +171,6 @@ export function CellDetail() {
                 Region: c.region,
               }}
             />
-
             <Brokers url={`${url}/brokers`} />
             <Capacity cell={c} />
             <Switches url={`${url}/maintenance`} cell={c} />

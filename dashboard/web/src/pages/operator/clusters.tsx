@@ -183,7 +183,6 @@ export function ClusterDetail() {
                 Cell: <ResourceLink kind="cell" id={c.cell} />,
               }}
             />
-
             <Segmented
               param="tab"
               value={tab}

@@ -177,7 +177,6 @@ export function TenantDetail() {
                 Activity: <a href={href('admin/audit', { tenant: id })}>Audit entries</a>,
               }}
             />
-
             <Card title="Clusters" actions={<NewClusterButton tenant={id} />}>
               <ClusterList filter={{ tenant: id }} />
             </Card>

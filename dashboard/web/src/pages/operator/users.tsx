@@ -125,7 +125,6 @@ export function UserDetail() {
                 'Last login': <Time at={u.last_login_at} absent="Never" />,
               }}
             />
-
             <Card title="Roles" actions={u.is_operator && <Badge tone="info">Operator</Badge>}>
               <Table
                 label="Roles"

@@ -62,7 +62,6 @@ export function Queue() {
             <Opens label="Delete" kind="danger" needs="admin">
               <Remove queue={queue} counts={query.data.totals} entirely />
             </Opens>
-
             <PushButton label="Push message" initial={{ queue }} />
           </>
         )

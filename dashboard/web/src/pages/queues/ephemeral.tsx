@@ -87,7 +87,6 @@ function Configure({ existing }: { existing?: Queue }) {
       kind={existing ? undefined : 'primary'}
       needs="admin"
       title={existing ? `Configure ${showName(existing.queue)}` : 'Declare queue'}
-
       onSubmit={save}
     >
       {!existing && <Input name="queue" label="Name" required />}

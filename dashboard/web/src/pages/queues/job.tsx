@@ -81,7 +81,6 @@ export function JobDetail() {
                   Producer: m.producerSub && <Producer subject={m.producerSub} />,
                 }}
               />
-
               <Deliveries of={m} />
               <Card title="Payload">
                 <PayloadView of={m} />

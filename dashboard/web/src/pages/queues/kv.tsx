@@ -55,7 +55,6 @@ const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
   <ListTable<Entry>
     label="Keys"
     rowId={(e) => e.key}
-
     url={withQuery('keys', { namespace: ns, prefix })}
     fetcher={fetchKeys}
     field="rows"

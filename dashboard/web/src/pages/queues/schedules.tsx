@@ -41,7 +41,6 @@ function Schedules() {
       <ListTable<Schedule>
         label="Schedules"
         rowId={(s) => s.name}
-
         url="/api/v1/schedules"
         interval={live}
         field="schedules"

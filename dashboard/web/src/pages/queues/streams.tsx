@@ -113,7 +113,6 @@ function Details({ query }: { query: StreamQuery }) {
           'State size': bytes(query.state_bytes),
         }}
       />
-
       {!can('consumer') ? (
         <Empty title="Reading state needs the consumer or admin role" />
       ) : partition_id ? (

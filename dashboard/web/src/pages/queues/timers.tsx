@@ -97,7 +97,6 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
       <ListTable<Timer>
         label="Timers"
         rowId={(t) => t.timerKey}
-
         url={withQuery(url, { prefix })}
         interval={live}
         field="rows"
