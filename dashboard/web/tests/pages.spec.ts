@@ -133,7 +133,7 @@ test('keyboard, history, theme and phone menu', async ({ ui }) => {
   };
   await ui.open('queues');
   await expect(ui.main).toContainText('No queues yet');
-  await press('Tab', 'Enter', 'Tab', 'Tab', 'Enter'); // skip to the content, and pass the link to the guide
+  await press('Tab', 'Enter', 'Tab', 'Tab', 'Tab', 'Enter'); // skip to the content, and pass Guide and Search jobs
   await expect(ui.field('Name')).toBeFocused();
   await press('Escape');
   await expect(page.getByRole('button', { name: 'New queue' })).toBeFocused();

@@ -77,7 +77,7 @@ test('an outage is one banner, and a suspension offers no retry', async ({ ui, t
   await expect(ui.main.getByRole('progressbar')).toHaveCount(0); // the findings can arrive before the figures
   await ui.page.route('**/api/**', (route) => route.abort());
   await expect(ui.main.locator('.unavailable').nth(2)).toContainText('Not updated since');
-  await expect(alerts).toHaveText([/The server did not respond.*Retry/]);
+  await expect(alerts).toHaveText([/The server did not respond.*Try again/]);
   await expect(ui.main).not.toContainText('All clear');
   await ui.page.unrouteAll();
 
