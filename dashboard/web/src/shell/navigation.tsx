@@ -53,6 +53,7 @@ export function Navigation({ operating }: { operating: boolean }) {
       if (event.key !== 'k' || !(event.ctrlKey || event.metaKey)) return;
       event.preventDefault();
       input.current?.focus();
+      input.current?.select();
     };
     addEventListener('keydown', focus);
     return () => removeEventListener('keydown', focus);

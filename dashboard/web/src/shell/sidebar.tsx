@@ -50,7 +50,7 @@ export function Sidebar() {
         <button class="cluster-switch" title="Switch cluster" onClick={() => openDialog(<ClusterPicker me={me} />)}>
           <span>
             {cluster?.slug ?? 'Select a cluster'}
-            {cluster && <small>Tenant {cluster.tenant_slug}</small>}
+            {cluster && <small>Organization {cluster.tenant_slug}</small>}
           </span>
           <ChevronsUpDown />
         </button>

@@ -96,7 +96,7 @@ export const CurrentCost = ({ url }: { url: string }) => (
             <Stat label="Cost so far" value={money(t.total, t.currency)} note={`${monthName(month)}, ${time_zone}`} />
             <Stat label="Forecast" value={money(t.forecast, t.currency)} note="At the rate of the last seven days" />
           </dl>
-          <Card title="This month" about="All clusters of the tenant, before tax.">
+          <Card title="This month" about="All clusters of the organization, before tax.">
             <Lines {...t} zone={time_zone} />
           </Card>
         </Fragment>

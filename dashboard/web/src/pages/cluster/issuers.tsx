@@ -28,7 +28,7 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
   return (
     <Card
       title="Token issuers"
-      about="Identity providers whose JWTs the tenant's clusters accept."
+      about="Identity providers whose JWTs the organization's clusters accept."
       actions={<EditIssuer url={url} />}
     >
       <ListTable<Issuer>
@@ -60,7 +60,7 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
                 run={() => api.delete(url + path`/${i.name}`)}
                 done="Issuer deleted"
               >
-                Its tokens stop working on all clusters of the tenant.
+                Its tokens stop working on all clusters of the organization.
               </ConfirmButton>
             </>
           )),

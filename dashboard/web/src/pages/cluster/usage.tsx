@@ -142,7 +142,7 @@ const Month = ({ of: f }: { of: Forecast }) => (
   <footer>
     <p>
       <strong>{plural(f.used, 'message')} this month</strong> ({f.time_zone}). The forecast is {count(f.forecast)}, at
-      the rate of the last seven days.
+      the rate of the last seven days, or since the cluster was created.
     </p>
     {f.exhausted_at && (
       <Notice tone="warn">
@@ -165,7 +165,7 @@ function Usage() {
   if (by.includes('key'))
     labels.push({ title: 'Key', cell: (r) => (r.key ? `${r.key_name ?? ''} (${r.key})` : 'Tokens and storage') });
   return (
-    <Card title="Usage" about="Periods follow the tenant's time zone." actions={<Controls period={period} url={url} />}>
+    <Card title="Usage" about="In the organization's time zone." actions={<Controls period={period} url={url} />}>
       <div class="toolbar">
         <Segmented param="view" value={view} options={views} />
         {!chart && (
