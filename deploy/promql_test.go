@@ -35,7 +35,8 @@ type signature struct {
 
 var functions = map[string]signature{
 	"rate": {[]kind{ranged}, instant}, "increase": {[]kind{ranged}, instant}, "histogram_quantile": {[]kind{scalar, instant}, instant},
-	"scalar": {[]kind{instant}, scalar}, "vector": {[]kind{scalar}, instant},
+	"max_over_time": {[]kind{ranged}, instant},
+	"scalar":        {[]kind{instant}, scalar}, "vector": {[]kind{scalar}, instant},
 }
 
 // aggregations take a vector, some behind a number.
