@@ -74,7 +74,7 @@ def resources_of(items: Sequence[EncodedItem]) -> list[Resource]:
 
 
 def new_id() -> str:
-    """Returns a version 7 UUID as text. It starts with the time, which lets the server rule out old duplicates without a search."""
+    """Returns a version 7 UUID as text. Its time lets the server rule out old duplicates without a search."""
     digits = f"{time.time_ns() // 1_000_000:012x}{os.urandom(10).hex()}"
     return f"{digits[:8]}-{digits[8:12]}-7{digits[13:16]}-{'89ab'[int(digits[16], 16) % 4]}{digits[17:20]}-{digits[20:]}"
 
