@@ -150,7 +150,9 @@ func deleteOperatorWebhook(c *call) (out wire.OK, _ error) {
 	}
 	if err == nil {
 		err = c.transact(func() (err error) {
-			out, err = deleteWebhook(c)
+			if err = c.checkIfMatch(); err == nil { // again, because the first check had no lock
+				out, err = deleteWebhook(c)
+			}
 			return err
 		})
 	}
