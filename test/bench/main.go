@@ -84,7 +84,7 @@ func app(args []string) int {
 	fs.StringVar(&s.profile, "profile", "", "folder for a CPU profile of queengate per case, of the last repetition; in the group proxies of the gateway")
 	fs.StringVar(&s.plot, "plot", "", "file for the SVG plot of the group overload or soak")
 	fs.StringVar(&s.binary, "binary", "", "queengate program to measure, such as an earlier release (default: build this checkout)")
-	fs.StringVar(&s.against, "against", "", "a second queengate program, with which each case of the groups apps, peers, jobs, overload and hosted alternates")
+	fs.StringVar(&s.against, "against", "", "a second queengate program, with which each case of the groups apps, peers, jobs, tenants, overload and hosted alternates")
 	fs.UintVar(&s.rate, "rate", 0, "messages a second that the group soak offers (default: 70 % of the measured peak)")
 	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
 	if err := fs.Parse(args); err != nil {
@@ -179,7 +179,7 @@ func (w *world) runGroup(ctx context.Context, s settings, g *group) (err error) 
 			return err
 		}
 	}
-	if s.against != "" && listed(g.name, "apps,peers,jobs,overload") {
+	if s.against != "" && listed(g.name, "apps,peers,jobs,tenants,overload") {
 		stop, startErr := w.alternate(ctx, g)
 		if startErr != nil {
 			return startErr

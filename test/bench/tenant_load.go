@@ -25,6 +25,7 @@ const (
 type tenantLoad struct {
 	w         *world
 	retention time.Duration // of completed messages
+	unordered bool          // the queues are job queues
 	tenants   []*soakTenant
 	loadOptions
 
@@ -47,12 +48,20 @@ func newTenantLoad(w *world, retention time.Duration) *tenantLoad {
 	return &tenantLoad{w: w, retention: max(retention, time.Second)}
 }
 
+// plan names the tenants' plan and starts their slugs, so that one system can hold a load of each kind.
+func (r *tenantLoad) plan() string {
+	if r.unordered {
+		return "jobs"
+	}
+	return "soak"
+}
+
 // createTenants gives each tenant a key and a queue with retention, on a plan without limits.
 func (r *tenantLoad) createTenants(ctx context.Context, n int) error {
 	if err := files(uint64(n) + 7*soakTenants); err != nil {
 		return err
 	}
-	if _, err := r.w.db.Exec(ctx, "SELECT queengate.create_plan('soak', 'Soak')"); err != nil {
+	if _, err := r.w.db.Exec(ctx, "SELECT queengate.create_plan($1, 'Soak')", r.plan()); err != nil {
 		return err
 	}
 	r.tenants = make([]*soakTenant, n)
@@ -67,14 +76,14 @@ func (r *tenantLoad) createTenants(ctx context.Context, n int) error {
 	if err != nil {
 		return fmt.Errorf("create tenant: %w", err)
 	}
-	options := fmt.Sprintf(`{"leaseTime":30,"dedupWindowSeconds":%.0f,"retentionEnabled":true,"completedRetentionSeconds":%.0f}`,
-		dedupWindow.Seconds(), r.retention.Seconds())
+	options := fmt.Sprintf(`{"leaseTime":30,"dedupWindowSeconds":%.0f,"retentionEnabled":true,"completedRetentionSeconds":%.0f,"unordered":%t}`,
+		dedupWindow.Seconds(), r.retention.Seconds(), r.unordered)
 	return r.eachTenant(func(t *soakTenant) error { return t.producer.target.configure(soakQueue, options) })
 }
 
 func (r *tenantLoad) createTenant(ctx context.Context, operator *retryingConn, i int) (*soakTenant, error) {
 	body, err := operator.do(ctx, operator.target.post(wire.AdminPrefix+"/bootstrap",
-		fmt.Appendf(nil, `{"tenant_slug":"soak-%d","plan":"soak","cell":"local"}`, i)))
+		fmt.Appendf(nil, `{"tenant_slug":"%s-%d","plan":%[1]q,"cell":"local"}`, r.plan(), i)))
 	if err != nil {
 		return nil, err
 	}
@@ -195,6 +204,7 @@ func (r *tenantLoad) measureWarm(ctx context.Context, d time.Duration, perSecond
 	s := window.close(int64(len(toDelivery)))
 	if period > 0 { // an unpaced message has no due time to count from
 		s.p50, s.p99 = percentiles(toDelivery)
+		s.delivery50 = s.p50
 	}
 	after, err := r.w.writingCommits(ctx)
 	s.commits = float64(after-commits) / float64(max(1, len(toDelivery)))

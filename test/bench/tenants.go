@@ -16,19 +16,37 @@ func (w *world) manyTenants() group {
 	queues, chained := fresh("queues"), spread
 	chained.query, chained.untilAck = withNext+spread.query, false // the response to an ack waits for messages
 	theirs := peerLoad{Producers: producers, Batch: 1, Queues: manyQueues, Consumers: manyQueues, WarmUp: warmUp}
-	tenants := newTenantLoad(w, time.Minute)
+	paced, theirsPaced := spread, theirs
+	paced.perSecond, theirsPaced.PerSecond = 500, 500
+	tenants, jobs := newTenantLoad(w, time.Minute), newTenantLoad(w, time.Minute)
+	jobs.unordered = true
+	delivery := func(s []sample) float64 { return ms(s[0].delivery50) / ms(s[1].delivery50) }
 	return group{
-		name: "tenants", finish: servers.stop, ownProfile: []string{"tenants-1000", "tenants-1000-next"},
+		name: "tenants", finish: servers.stop, ownProfile: []string{"tenants-1000", "tenants-1000-next", "tenants-jobs", "paced-ordered", "paced-jobs"},
 		cases: []kase{
 			{"tenants-1", "push of 1, pop and ack through the gateway over TLS, one tenant", freshFlow(w.gatewayTLS, one)},
 			{"tenants-1000", "the same for 1,000 tenants with a waiting consumer each", tenants.measure(0, loadOptions{})},
-			{"tenants-1000-next", "the same with acks that ask for the next batch", tenants.measure(0, loadOptions{askNext: true})},
+			{"tenants-jobs", "the same with job queues", jobs.measure(0, loadOptions{})},
+			{"tenants-1000-next", "ordered queues, with acks that ask for the next batch", tenants.measure(0, loadOptions{askNext: true})},
+			{"paced-ordered", "push to delivery at 300 messages a second over 1,000 tenants", tenants.measure(300, loadOptions{})},
+			{"paced-jobs", "the same with job queues", jobs.measure(300, loadOptions{})},
 			{"queues", "push of 1, pop and ack, 500 queues with a waiting consumer each, to the broker", w.broker.run(queues, spread)},
 			{"queues-next", "the same with acks that ask for the next batch", w.broker.run(queues, chained)},
 			{"queues-rabbitmq", "the same on RabbitMQ", servers.run("rabbitmq", theirs)},
+			{"paced-queues", "push to ack on the 500 queues at 500 a second", w.broker.run(queues, paced)},
+			{"paced-rabbitmq", "the same on RabbitMQ", servers.run("rabbitmq", theirsPaced)},
+		},
+		comparisons: []comparison{
+			{"median time to delivery, jobs / ordered queues", []string{"paced-jobs", "paced-ordered"}, delivery, 0, 0},
+			{"median time to delivery, 500 queues / RabbitMQ", []string{"paced-queues", "paced-rabbitmq"}, delivery, 0, 1.5},
+			{"paced-ordered: median time to delivery / the other program's", []string{"paced-ordered", "paced-ordered-against"}, delivery, 0, 0},
+			{"paced-jobs: median time to delivery / the other program's", []string{"paced-jobs", "paced-jobs-against"}, delivery, 0, 0},
+			{"paced-queues: median time to delivery / the other program's", []string{"paced-queues", "paced-queues-against"}, delivery, 0, 0},
 		},
 		ratios: []ratio{
 			{"1,000 tenants / one", "tenants-1000", "tenants-1", 0, 0.6},
+			{"1,000 tenants with jobs / with ordered queues", "tenants-jobs", "tenants-1000", 0, 0.85},
+			{"the same for the other program", "tenants-jobs-against", "tenants-1000-against", 0, 0},
 			{"1,000 tenants with the next batch / with pop and ack", "tenants-1000-next", "tenants-1000", 0, 0},
 			{"500 queues / RabbitMQ", "queues", "queues-rabbitmq", 0, 1.5},
 			{"500 queues with the next batch / RabbitMQ", "queues-next", "queues-rabbitmq", 0, 1.5},
