@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -16,6 +17,7 @@ const maxHandoffBytes = 1 << 20
 
 // handoff is a poll's claim in a push. The push's goroutine writes it, and the poll reads it after done is closed.
 type handoff struct {
+	waiter  *park.Ticket
 	claim   store.Claim
 	gate    store.Gate
 	segment int // index in the push batch
@@ -45,8 +47,12 @@ func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) ([]
 		return verdicts, err
 	}
 	for _, o := range handoffs {
-		if all := verdicts[o.segment].Claimed; o.index < len(all) && all[o.index].Status == store.ClaimTook {
-			o.result = &all[o.index]
+		v := &verdicts[o.segment]
+		if o.index < len(v.Claimed) && v.Claimed[o.index].Status == store.ClaimTook {
+			o.result = &v.Claimed[o.index]
+		}
+		if o.gate.Unordered && v.Status == store.PushStored {
+			o.waiter.JobStored(v.LastOffset)
 		}
 	}
 	return verdicts, nil
@@ -61,7 +67,7 @@ func (b *Broker) addClaims(segs []store.Segment) (all []*handoff) {
 		s := &segs[i]
 		b.park.Expect(s.Tenant, s.Queue, s.PartitionID, func(poll any) bool {
 			p := poll.(*popCall)
-			if len(all) == maxClaimsPerBundle || p.getsMoreAfterCommit(segs, s) || !p.beginHandoff(s.PartitionID) {
+			if len(all) == maxClaimsPerBundle || p.getsMoreAfterCommit(segs, s) || !p.beginHandoff(s) {
 				return false
 			}
 			p.claim.handoff.segment, p.claim.handoff.index = i, len(s.Claims)
@@ -100,17 +106,20 @@ func fastPush(segs []store.Segment) bool {
 
 // beginHandoff builds the claim of a detached poll and reserves its memory, if it can do so without waiting. It runs in
 // the push's goroutine, under the park mutex.
-func (p *popCall) beginHandoff(partition int64) bool {
+func (p *popCall) beginHandoff(s *store.Segment) bool {
 	queue := p.cachedQueue()
 	if p.wait.hungUpDetached.Load() || queue == nil || !p.mayShareCommit(queue) {
 		return false
 	}
 	gate := p.req.gate(queue)
-	c := p.newClaim([]int64{partition}, gate)
+	if gate.Unordered && (s.Count > 1 || queue.Options.RateLimit != "" || p.req.Conflation) {
+		return false // a burst is divided among the polls after the commit, and the other two need an ordinary claim's checks
+	}
+	c := p.newClaim([]int64{s.PartitionID}, gate)
 	if !p.tryReserveMemory(&c) {
 		return false
 	}
-	p.claim.handoff = &handoff{claim: c, gate: gate, done: make(chan struct{})}
+	p.claim.handoff = &handoff{waiter: p.waiter, claim: c, gate: gate, done: make(chan struct{})}
 	return true
 }
 

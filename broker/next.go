@@ -98,7 +98,7 @@ func (n *nextPop) joinCommit(groups []store.AckGroup) {
 		return // the commit carries one claim, and a pop after it may get several leases
 	}
 	n.applyGroupConflation()
-	if !n.mayShareCommit(queue) || n.waiter.Lookup(n.cachedPartition) != nil {
+	if queue.Options.Unordered || !n.mayShareCommit(queue) || n.waiter.Lookup(n.cachedPartition) != nil {
 		return
 	}
 	ids, base := n.reservePartitions(queue), n.waiter.Segment()

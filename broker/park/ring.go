@@ -112,18 +112,23 @@ func (r *Ring) entryLocked(queue string, partition int64) (e *entry, isNew bool)
 	return e, true
 }
 
-func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
-	if r.overflow.raise(partition, last) {
-		return
-	}
-	e, isNew := r.entryLocked(queue, partition)
-	if isNew {
+// pushedEntryLocked is entryLocked for a push. A new partition may be one that a poll awaits by name.
+func (r *Ring) pushedEntryLocked(queue string, partition int64) (e *entry, isNew bool) {
+	if e, isNew = r.entryLocked(queue, partition); isNew {
 		r.queue.partitionVersion++
 		if len(r.pinnedByName) > 0 {
 			r.queue.unknownPartition = true
 			r.queue.setProbedLocked(true)
 		}
 	}
+	return e, isNew
+}
+
+func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
+	if r.overflow.raise(partition, last) {
+		return
+	}
+	e, isNew := r.pushedEntryLocked(queue, partition)
 	if last <= e.last && !isNew {
 		return // already known
 	}

@@ -132,3 +132,6 @@ func (r *Ring) waitSharedLocked(e *entry, s state, until time.Time) {
 	r.enterUntilLocked(e, s, until)
 	e.full = 1
 }
+
+// awaitsNewJob reports whether a shared entry waits for its alarm with nothing to claim, and a new job would end that wait.
+func (e *entry) awaitsNewJob() bool { return e.shareSize() > 0 && e.full == 1 && e.available() == 0 }

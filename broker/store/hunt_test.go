@@ -71,8 +71,8 @@ func (h *hunter) group() string { return fmt.Sprint("g", h.IntN(2)) }
 func (h *hunter) segments() (segs []Segment) {
 	for _, p := range h.partitions() {
 		s := h.segmentOf(lane{p.ID, p.UID}, fmt.Sprint("m", h.IntN(500)))
-		if h.IntN(8) == 0 {
-			s.Claims = []Claim{{Candidates: []int64{p.ID}, Group: h.group(), Worker: uuid.New(), Lease: time.Millisecond, MaxPartitions: 1}}
+		if h.IntN(4) == 0 {
+			s.Claims = []Claim{{Candidates: []int64{p.ID}, Group: h.group(), Worker: uuid.New(), Lease: time.Millisecond, MaxPartitions: 1, Unordered: h.IntN(2) == 0}}
 		}
 		if h.IntN(4) == 0 {
 			s = fromProducer(s, h.Int64N(3), int16(h.IntN(2)))

@@ -17,7 +17,7 @@ import (
 var leaseConditions = []struct {
 	name          string
 	setUp         func(*leaseCase)
-	general, fast bool // claim_bundle, claim_spans and Pending; claim_ready and lease_pushed
+	general, fast bool // claim_bundle, claim_spans and Pending; claim_ready, lease_pushed and lease_pushed_jobs
 }{
 	{"free", func(*leaseCase) {}, true, true},
 	{"another group is paused", func(c *leaseCase) { c.pause("other") }, true, true},
@@ -41,8 +41,18 @@ var unorderedLeaseConditions = []struct {
 	setUp           func(*leaseCase)
 	want            leasePaths
 }{
-	{"unordered/new message behind a lease", true, func(c *leaseCase) { c.deliver(); c.push(c.lane, 1) }, leasePaths{spans: true}},
-	{"unordered/new message behind a retry", true, func(c *leaseCase) { c.postpone(false); c.push(c.lane, 1) }, leasePaths{spans: true}},
+	{"unordered/new message behind a lease", true, func(c *leaseCase) { c.deliver(); c.push(c.lane, 1) }, leasePaths{spans: true, pushedJob: true}},
+	{"unordered/new message behind a retry", true, func(c *leaseCase) { c.postpone(false); c.push(c.lane, 1) }, leasePaths{spans: true, pushedJob: true}},
+	{"unordered/new message behind another", true, func(c *leaseCase) { c.push(c.lane, 1) }, leasePaths{spans: true}},
+	{"unordered/new message behind a due retry", true, func(c *leaseCase) { c.postpone(false); c.passTime(); c.push(c.lane, 1) }, leasePaths{spans: true}},
+	{"unordered/new message behind an expired lease", true, func(c *leaseCase) { c.expireTimes(1); c.push(c.lane, 1) }, leasePaths{spans: true}},
+	{"unordered/new message behind a cancelled one", true, func(c *leaseCase) { c.cancel(0, "waiting"); c.push(c.lane, 1) }, leasePaths{spans: true, pushedJob: true}},
+	{"unordered/on hold", true, func(c *leaseCase) { c.setCursor("retry_at = now() + interval '1 h'") }, leasePaths{}},
+	{"unordered/too many unfinished", true, func(c *leaseCase) { c.deliver(); c.push(c.lane, 1); c.setCursor("unfinished = 10000") }, leasePaths{}},
+	{"unordered/below its rate limit", true, func(c *leaseCase) { c.set("rate_limit = '1/h'") }, leasePaths{spans: true}},
+	{"unordered/at its rate limit", true, func(c *leaseCase) { c.set("rate_limit = '1/h'"); c.deliver(); c.push(c.lane, 1) }, leasePaths{}},
+	{"unordered/window over", true, func(c *leaseCase) { c.set("window_buffer = 60"); c.passTime() }, leasePaths{spans: true}},
+	{"unordered/below maxLeases", true, func(c *leaseCase) { c.set("max_leases = 1") }, leasePaths{spans: true, pushedJob: true}},
 	{"unordered/new message behind a suspect", true, func(c *leaseCase) { c.expireTimes(2); c.runAnotherSuspect(); c.push(c.lane, 1) }, leasePaths{spans: true}},
 	{"unordered/at maxLeases", true, func(c *leaseCase) { c.set("max_leases = 1"); c.deliver(); c.push(c.lane, 1) }, leasePaths{}},
 	{"unordered/retry due after the delay was raised", true, func(c *leaseCase) { c.postpone(false); c.makeDue("true"); c.delayQueue() }, leasePaths{spans: true}},
@@ -60,7 +70,7 @@ func TestAllPathsAgreeOnWhenAPartitionMayBeLeased(t *testing.T) {
 			t.Run(kind+"/"+row.name, func(t *testing.T) {
 				c := newLeaseCase(t, *w, conn, unordered)
 				row.setUp(c)
-				c.check(leasePaths{bundle: row.general && !unordered, fast: row.fast && !unordered, spans: row.general && unordered})
+				c.check(leasePaths{bundle: row.general && !unordered, fast: row.fast && !unordered, spans: row.general && unordered, pushedJob: row.fast && unordered})
 			})
 		}
 	}
@@ -74,7 +84,7 @@ func TestAllPathsAgreeOnWhenAPartitionMayBeLeased(t *testing.T) {
 }
 
 // leasePaths says which routines grant a lease. fast stands for claim_ready and lease_pushed.
-type leasePaths struct{ bundle, fast, spans bool }
+type leasePaths struct{ bundle, fast, spans, pushedJob bool }
 
 // check runs every path, also those for the other kind of queue, as a broker with stale options would.
 func (c *leaseCase) check(want leasePaths) {
@@ -84,6 +94,7 @@ func (c *leaseCase) check(want leasePaths) {
 		"claim_bundle":          {c.leases(false, c.viaClaimBundle), want.bundle},
 		"claim_ready":           {c.leases(false, c.viaClaimReady), want.fast},
 		"lease_pushed":          {c.leases(false, c.viaLeasePushed), want.fast},
+		"lease_pushed_jobs":     {c.leases(true, c.viaLeasePushed), want.pushedJob},
 		"claim_spans":           {c.leases(true, c.viaClaimSpans), want.spans},
 		"claim_spans, in a run": {c.leases(true, c.viaRun), want.spans},
 		"Pending":               {c.readyNow(c.store.Pending(c.ctx, c.world.id, group, c.delay)), ready},
@@ -127,6 +138,10 @@ func (c *leaseCase) request(unordered bool) Claim {
 func (c *leaseCase) pause(group string) {
 	c.readsAll(group, c.lane)
 	c.exec("SELECT queen.set_group_paused($1, $2, $3, true)", c.tenant, group, c.queue)
+}
+
+func (c *leaseCase) setCursor(assignments string) {
+	c.exec("UPDATE queen.log_consumers SET "+assignments+" WHERE partition_id = $1", c.lane.id)
 }
 
 func (c *leaseCase) deliver() (lease string) {
@@ -208,7 +223,7 @@ func (c *leaseCase) viaRun(b *claimBundle) error {
 // viaLeasePushed makes the message look as if this transaction had pushed it. After a real push of a second message, the routine
 // would refuse because of the first, whatever the condition.
 func (c *leaseCase) viaLeasePushed(b *claimBundle) error {
-	if b.readyCandidates(0) == 0 { // as in pushAndClaim
+	if !b.claims[0].Unordered && b.readyCandidates(0) == 0 { // as in pushAndClaim
 		return nil
 	}
 	if _, err := c.conn.Exec(c.ctx, "UPDATE queen.log_partitions SET last_created_at = now() WHERE id = $1", c.lane.id); err != nil {

@@ -47,6 +47,7 @@ var mixedSteps = map[string]func(*mixed, *mixedProgress){
 	"ack":            (*mixed).report,
 	"ack again":      (*mixed).report,
 	"cancel":         (*mixed).cancelSome,
+	"catch up":       (*mixed).catchUp,
 	"delay":          (*mixed).toggleDelay,
 	"delay a push":   (*mixed).pushDelayed,
 	"end a delay":    (*mixed).endDelay,
@@ -62,6 +63,7 @@ var mixedSteps = map[string]func(*mixed, *mixedProgress){
 	"pop":            func(m *mixed, p *mixedProgress) { m.take(p) },
 	"pop twice":      func(m *mixed, p *mixedProgress) { m.take(p); m.take(p) },
 	"push":           (*mixed).produce,
+	"push to a poll": (*mixed).pushToPoll,
 	"push unique":    (*mixed).pushUnique,
 	"reuse an id":    func(m *mixed, p *mixedProgress) { m.take(p); m.pushUnique(p) },
 	"push more":      (*mixed).produce,
@@ -164,13 +166,50 @@ func (m *mixed) subscribe(g *mixedGroup) {
 	}
 }
 
-// take pops, and returns the lease or nil. Like a broker, it ends the lease before an id's second occurrence.
-func (m *mixed) take(p *mixedProgress) *mixedLease {
+// catchUp pops what it can, as a consumer does before its poll parks. Then single messages arrive, and some get a result.
+func (m *mixed) catchUp(p *mixedProgress) {
+	for l := m.take(p); l != nil; l = m.take(p) {
+		if l.ordered {
+			m.send(p, l, AckItem{Offset: slices.Max(l.offsets)})
+		}
+	}
+	for range 3 {
+		if m.pushToPoll(p); m.maybe("report") {
+			m.report(p)
+		}
+	}
+}
+
+// pushToPoll pushes one message with a claim in its commit.
+func (m *mixed) pushToPoll(p *mixedProgress) {
+	c, at := m.newClaim(p), int64(len(p.messages))
+	c.Ready = true
+	m.addMessage(p, mixedMessage{id: txn(at), segmentEnd: at})
+	s := m.segmentOf(p.lane, txn(at))
+	s.DedupWindow, s.Claims = 0, []Claim{c}
+	vs, err := m.store.PushBundle(m.ctx, []Segment{s})
+	m.must(err)
+	m.check("push", vs[0].Status, PushStored)
+	if v := vs[0].Claimed[0]; v.Status == ClaimTook {
+		if due := p.due(m.unordered, m.delay > 0); v.Through != at || !slices.Equal(due, []int64{at}) {
+			m.fail(p, "the push of offset %d leases %d, but offsets %v are due", at, v.Through, due)
+		}
+		p.leases = slices.DeleteFunc(p.leases, func(l *mixedLease) bool { return l.expired })
+		m.addLease(p, c, v)
+	}
+}
+
+func (m *mixed) newClaim(p *mixedProgress) Claim {
 	m.subscribe(p.group)
-	c := Claim{
+	return Claim{
 		Candidates: []int64{p.id}, Group: p.group.name, Worker: uuid.New(), Lease: time.Hour, Budget: 4 - m.draw("smaller batch", 4),
 		Ready: m.maybe("fast path"), Delay: m.delay, Unordered: m.unordered,
 	}
+}
+
+// take pops, and returns the lease or nil.
+func (m *mixed) take(p *mixedProgress) *mixedLease {
+	c := m.newClaim(p)
 	v := m.pop(c)[0]
 	p.leases = slices.DeleteFunc(p.leases, func(l *mixedLease) bool { return l.expired })
 	if v.Status != ClaimTook {
@@ -179,6 +218,11 @@ func (m *mixed) take(p *mixedProgress) *mixedLease {
 		}
 		return nil
 	}
+	return m.addLease(p, c, v)
+}
+
+// addLease checks and records a delivery. Like a broker, it ends the lease before an id's second occurrence.
+func (m *mixed) addLease(p *mixedProgress, c Claim, v Claimed) *mixedLease {
 	free := p.free(m.unordered)
 	m.countDeliveries(p, int(v.Through-v.After))
 	l := &mixedLease{id: c.Worker.String(), ordered: !m.unordered}

@@ -55,6 +55,8 @@ func (w *world) newCaller(tenant uuid.UUID, name string) *caller {
 	noError(w.store.ClaimBundle(w.ctx, []Claim{dead, leased, c.claimOf(&c.jobQueue, c.jobs, "leased")}))
 	w.ack(AckGroup{Tenant: tenant, Partition: c.p.UID, Group: "dead", Lease: dead.Worker.String(), Items: []AckItem{known(0, wire.AckDLQ)}})
 	noError(w.store.Seek(w.ctx, tenant, "pushed", name, "", wire.Seek{ToEnd: true}))
+	noError(w.store.Seek(w.ctx, tenant, "pushed", name+"-jobs", "", wire.Seek{ToEnd: true}))
+	w.pop(c.claimOf(&c.jobQueue, c.jobs, "pushed")) // converts the cursor
 	c.worker = leased.Worker
 	return c
 }
@@ -185,6 +187,11 @@ var tenantProbes = []ownerProbe{
 
 // uidProbes store or lease messages under cached ids. They check a uid, so they also tell a tenant's own queues apart.
 var uidProbes = []ownerProbe{
+	{leasePushedJobsCall.sql, func(c *caller) bool {
+		s := c.newSegment()
+		s[0].PartitionID, s[0].PartitionUID, s[0].Claims = c.jobs.ID, c.jobs.UID, []Claim{c.claimOf(&c.jobQueue, c.jobs, "pushed")}
+		return noError(c.store.PushBundle(c.ctx, s))[0].Claimed[0].Status == ClaimTook
+	}},
 	{leasePushedCall.sql, func(c *caller) bool {
 		s := c.newSegment()
 		s[0].Claims = []Claim{c.claimOf(&c.q, c.p, "pushed")}

@@ -57,7 +57,7 @@ func (c *transferCell) copyPartitionsTo(target *transferCell) {
 // partitionRows returns the cell's partitions with their cursors, spans and retained log, except for what a move adjusts.
 func (c *transferCell) partitionRows() []string {
 	c.t.Helper()
-	rows, _ := c.pool.Query(c.t.Context(), `SELECT p.name || (r - '{id,queue_id,partition_id,moving_tenant,lease_expires_at,due}'::text[])::text
+	rows, _ := c.pool.Query(c.t.Context(), `SELECT p.name || (r - '{id,queue_id,queue_uid,partition_id,moving_tenant,lease_expires_at,due}'::text[])::text
 		FROM queen.log_partitions p, LATERAL (SELECT to_jsonb(p)
 			UNION ALL SELECT to_jsonb(t) FROM queen.log_consumers t WHERE partition_id = p.id
 			UNION ALL SELECT to_jsonb(t) FROM queen.log_spans t WHERE partition_id = p.id

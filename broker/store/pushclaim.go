@@ -16,7 +16,10 @@ import (
 )
 
 var leasePushedCall = hotStatement("lease pushed", `SELECT candidate, uid, name, after, through, until, created_at
-FROM queen.lease_pushed($1, $2, $3, $4, $5, $6, $7)`, true)
+FROM queen.lease_pushed($1, $2, $3, $6, $4, $5, $7)`, true)
+
+var leasePushedJobsCall = hotStatement("lease pushed jobs", `SELECT candidate, uid, name, job - 1, job, until, created_at, max_batch, next_due
+FROM queen.lease_pushed_jobs($1, $2, $3, $4, $5)`, true)
 
 // errClaimFailed reports that a push or an ack was rolled back only because of the claims in its transaction.
 var errClaimFailed = errors.New("a claim in a shared transaction failed")
@@ -38,41 +41,60 @@ func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, push *hot
 		}
 	}
 	b := newClaimBundle(all, pg.LifeOf(conn))
-	var claims []pushedClaim
+	var ordered, jobs []pushedClaim
 	for i := range all {
-		if b.readyCandidates(i) > 0 && of[i].RawBytes <= min(all[i].bytes(), cmp.Or(all[i].Memory, math.MaxInt64)) {
-			claims = append(claims, pushedClaim{&all[i], of[i], &b.results[i][0]})
+		claim := pushedClaim{&all[i], of[i], &b.results[i][0]}
+		if claim.segment.RawBytes > min(claim.bytes(), cmp.Or(claim.Memory, math.MaxInt64)) {
+			continue
+		}
+		if b.readyCandidates(i) > 0 {
+			ordered = append(ordered, claim)
+		} else if claim.Unordered && !claim.AutoAck && claim.segment.Count == 1 && b.open[i][0] {
+			jobs = append(jobs, claim)
 		}
 	}
-	if len(claims) == 0 {
+	if ordered == nil && jobs == nil {
 		return b.results, runOn(ctx, conn, push, c, each)
 	}
-	lease := leasePushed(claims, b.life)
-	defer lease.call.release()
-	completed, err := commitTogether(conn, execution{push, c, each}, lease)
-	if err != nil && completed == 1 && wire.AsError(err).Outcome == wire.OutcomeNone {
+	steps := append(make([]execution, 0, 3), execution{push, c, each})
+	for _, claims := range [][]pushedClaim{ordered, jobs} {
+		if claims != nil {
+			lease := leasePushed(claims, b.life)
+			defer lease.call.release()
+			steps = append(steps, lease)
+		}
+	}
+	completed, err := commitTogether(conn, steps...)
+	if err != nil && completed > 0 && completed < len(steps) && wire.AsError(err).Outcome == wire.OutcomeNone {
 		return nil, errClaimFailed
 	}
 	return b.results, err
 }
 
-// leasePushed builds the statement that leases the pushed messages. The caller releases its call.
+// leasePushed builds the statement that leases the pushed messages, for claims on one kind of queue. The caller releases its call.
 func leasePushed(claims []pushedClaim, life pg.Life) execution {
 	c, n := newCall(), len(claims)
 	c.texts(n, func(i int) string { return claims[i].Group })
 	c.uuids(n, func(i int) uuid.UUID { return claims[i].Worker })
 	c.int8s(n, func(i int) int64 { return claims[i].gate(0).Lease.Milliseconds() })
-	c.int8s(n, func(i int) int64 { return int64(max(claims[i].Budget, 1)) })
 	c.int8s(n, func(i int) int64 { return claims[i].segment.PartitionID })
 	c.int8s(n, func(i int) int64 { return claims[i].gate(0).Of.Queue })
-	c.int4s(n, func(i int) int32 { return int32(claims[i].segment.Count) })
-	return execution{leasePushedCall, c, func(r [][]byte) {
+	routine := leasePushedJobsCall
+	if !claims[0].Unordered {
+		routine = leasePushedCall
+		c.int8s(n, func(i int) int64 { return int64(max(claims[i].Budget, 1)) })
+		c.int4s(n, func(i int) int32 { return int32(claims[i].segment.Count) })
+	}
+	return execution{routine, c, func(r [][]byte) {
 		claim, after := &claims[asInt8(r[0])-1], asInt8(r[3])
 		last := after + int64(claim.segment.Count)
 		*claim.result = Claimed{
 			PartitionID: claim.segment.PartitionID, Status: ClaimTook, UID: uuid.UUID(r[1]), Name: string(r[2]),
 			After: after, Through: asInt8(r[4]), LastOffset: last, Attempt: 1, Expires: asTime(r[5]),
 			Segments: []StoredSegment{{Base: after + 1, End: last, CreatedAt: asTime(r[6]), Blob: bytes.Clone(claim.segment.Blob), Life: life}},
+		}
+		if claim.Unordered {
+			claim.result.Left = &Remainder{MaxBatch: int(asInt4(r[7])), Next: asTime(r[8]), Leased: true}
 		}
 	}}
 }

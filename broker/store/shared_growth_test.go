@@ -47,6 +47,9 @@ func (w *world) useSharedCommits(p Partition) {
 			}
 		}
 	}
+	if quiet := w.newQuietJobs(""); !w.pushClaiming(quiet.lane, "job", quiet.wish(1)) {
+		w.t.Fatal("the push leased no job")
+	}
 	w.applyTimers(scheduleCall(p, time.Hour, "later"), scheduleCall(p, 0, "now"))
 	if fired, err := w.store.FireTimers(w.ctx, w.dueTimers(10, 1<<20), false); err != nil || len(fired) != 1 {
 		w.t.Fatalf("fired %+v, %v", fired, err)

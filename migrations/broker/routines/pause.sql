@@ -1,4 +1,4 @@
--- Pausing a consumer group on a queue. claim_bundle, claim_ready, lease_pushed, claim_spans and broker/store/pending.go each check
+-- Pausing a consumer group on a queue. The routines that grant leases and broker/store/pending.go each check
 -- for a pause: "When a partition may be leased" in docs/design/delivery.md. They spell out the lookup with OFFSET 0, which keeps
 -- it on the key, because a function call would cost several times as much.
 

@@ -1,8 +1,9 @@
 package mutant
 
 const (
-	extend   = "migrations/broker/routines/extend.sql"
-	spansAck = "migrations/broker/routines/spans_ack.sql"
+	extend    = "migrations/broker/routines/extend.sql"
+	spansPush = "migrations/broker/routines/spans_push.sql"
+	spansAck  = "migrations/broker/routines/spans_ack.sql"
 )
 
 // jobMutants break the leases and acks of unordered queues.

@@ -18,6 +18,11 @@ var shortcutMutants = []Mutant{
 		test("./broker/store", "TestAPushLeasesOnlyTheMessagesThatItStored"),
 	},
 	{
+		"lease in a push: earlier jobs are skipped",
+		edit(spansPush, "l.handed_to = p.last_offset - 1", "l.handed_to < p.last_offset"),
+		test("./broker/store", "TestAPushLeasesOnlyTheJobThatItStored"),
+	},
+	{
 		"wait after an ack: the poll cannot be cancelled",
 		edit("proxy/internal/upstream/request.go", "	call.adopt(c.Conn)\n", ""),
 		test("./proxy", "TestThePollThatABrokerStartsIsAPollLikeAnyOther"),
