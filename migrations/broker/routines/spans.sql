@@ -1,6 +1,6 @@
 -- What the routines of unordered queues share: docs/design/unordered.md. spans_claim.sql and spans_ack.sql are the main ones.
 --
--- Each of them locks a cursor, works on a copy of it, and writes it once with store_span_cursor. Searches by due time start
+-- Each of them locks a cursor, works on a copy of it, and writes it once, as store_span_cursor does. Searches by due time start
 -- at the cursor's next_expiry or next_retry, so they pass each deleted span once, even while an old snapshot keeps it.
 
 -- max_unfinished is the number of unfinished messages at which a cursor delivers no new ones. It bounds the cursor's spans.

@@ -12,7 +12,10 @@
 -- An item with `hold` also stops all of the cursor's deliveries for its delay, by setting retry_at.
 --
 -- A decided group has outcome_decided_spans (00_constants.sql). Then skipped counts the finished messages, and wait_ms is not NULL
--- if a pop may now get, after that wait, what it could not get before. before and committed are both the cursor before the call.
+-- if a pop may now get, after that wait, what it could not get before. before is the cursor before the call. So is committed,
+-- unless the group leaves no delivered message unfinished: then it is the cursor after it.
+--
+-- Groups that complete their whole leases take two statements together, whatever the number of cursors: the first and the last.
 CREATE OR REPLACE FUNCTION queen.ack_spans(
     p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
     p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
@@ -30,14 +33,14 @@ SET enable_seqscan = off
 SET enable_bitmapscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
+SET enable_memoize = off
 SET jit = off
 AS $$
 #variable_conflict use_column
 DECLARE
-    w         record; -- a cursor's partition and queue, and the groups that name it
+    w         record; -- a cursor with its partition and queue, and the groups that name it
     d         record; -- a span with its highest completion and lowest signal
     k         queen.log_consumers;
-    v_before  queen.log_consumers;
     s         queen.log_spans;
     v_spans   queen.log_spans[];
     v_at      bigint[];
@@ -52,39 +55,48 @@ DECLARE
     v_frames  integer[];
     v_acts    bigint[];
     v_loaded  boolean;
-    v_whole   bigint[]; -- the groups that completed their whole lease
-    v_sizes   bigint[]; -- their numbers of messages
+    v_changed boolean;
+    v_cursors queen.log_consumers[]; -- for the last statement to write
+    v_rows    tid[];                 -- their locked rows
 BEGIN
+    -- Lock the cursors in key order, and delete the spans of the groups that complete their whole lease. A span that has changed
+    -- during the wait for its cursor is rechecked or left to the loop. IS TRUE keeps the planner on the index of leases.
     FOR w IN
-        SELECT g.*, p.*
-          FROM (SELECT g.tenant, g.uid, g.grp COLLATE "C" AS grp, array_agg(g.n ORDER BY g.n) AS groups,
-                       count(DISTINCT g.lease) = count(*) AS independent -- each has a lease of its own, so their order does not matter
-                  FROM unnest(p_tenant, p_partition, p_group, p_lease) WITH ORDINALITY AS g (tenant, uid, grp, lease, n)
-                 WHERE p_only IS NULL OR g.n = ANY (p_only) GROUP BY 1, 2, 3) g
-          LEFT JOIN LATERAL (
-                SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit, q.retry_backoff_ms,
-                       q.retry_backoff_max_ms, q.dead_letter_queue OR q.dlq_after_max_retries AS has_dlq, nullif(q.max_leases, 0) AS max_leases
-                  FROM (SELECT * FROM queen.log_partitions p WHERE p.uid BETWEEN g.uid AND g.uid ORDER BY p.uid DESC LIMIT 1) p
-                 CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
-                 WHERE q.tenant_id = g.tenant) p ON true
-         ORDER BY p.id, g.grp
+        WITH cursors AS MATERIALIZED (
+            SELECT g.*, l.*
+              FROM (SELECT g.tenant, g.grp, g.groups, g.independent, p.*
+                      FROM (SELECT p_tenant[g.n] AS tenant, g.uid, p_group[g.n] COLLATE "C" AS grp, array_agg(g.n ORDER BY g.n) AS groups,
+                                   count(DISTINCT p_lease[g.n]) = count(*) AS independent -- each has a lease of its own, so their order does not matter
+                              FROM unnest(p_partition) WITH ORDINALITY AS g (uid, n)
+                             WHERE p_only IS NULL OR g.n = ANY (p_only) GROUP BY 1, 2, 3) g
+                      LEFT JOIN LATERAL (
+                            SELECT p.*, q.*
+                              FROM (SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id FROM queen.log_partitions p
+                                     WHERE p.uid BETWEEN g.uid AND g.uid ORDER BY p.uid DESC LIMIT 1) p
+                             CROSS JOIN LATERAL (
+                                    SELECT q.name AS queue, q.retry_limit, q.retry_backoff_ms, q.retry_backoff_max_ms, q.tenant_id,
+                                           q.dead_letter_queue OR q.dlq_after_max_retries AS has_dlq, nullif(q.max_leases, 0) AS max_leases
+                                      FROM queen.queues q WHERE q.id BETWEEN p.queue_id AND p.queue_id ORDER BY q.id DESC LIMIT 1) q
+                             WHERE q.tenant_id = g.tenant) p ON true
+                     ORDER BY p.id, g.grp) g
+              LEFT JOIN LATERAL (
+                    SELECT l AS locked, l.ctid AS version FROM queen.log_consumers l
+                     WHERE l.partition_id = g.id AND l.consumer_group BETWEEN g.grp AND g.grp
+                     ORDER BY l.consumer_group DESC LIMIT 1 FOR NO KEY UPDATE) l ON true
+        ), whole AS (
+            DELETE FROM queen.log_spans x
+             USING (SELECT c.id, c.grp, unnest(c.groups) AS n FROM cursors c WHERE c.independent AND c.version IS NOT NULL) g
+             CROSS JOIN LATERAL (SELECT l.ctid FROM queen.log_spans l WHERE l.lease = p_lease[g.n] OFFSET 0) l
+             WHERE x.ctid = l.ctid AND (p_sig[g.n] IS NULL AND x.partition_id = g.id AND x.consumer_group = g.grp AND x.due > clock_timestamp()
+                   AND x.last_offset = p_done[g.n] AND x.leased_from <= p_low[g.n]) IS TRUE
+            RETURNING g.n, x.last_offset - x.first_offset + 1 AS messages)
+        SELECT c.*, ARRAY(SELECT x.n FROM whole x) AS whole, ARRAY(SELECT x.messages FROM whole x) AS sizes FROM cursors c
     LOOP
-        k := queen.lock_span_cursor(w.id, w.grp, true);
-        v_before := k;
+        k := w.locked; v_changed := false;
         v_now := clock_timestamp();
         v_full := k.leases >= w.max_leases OR k.unfinished >= queen.max_unfinished();
         partition_id := w.id; queue_id := w.queue_id; queue := w.queue; last_offset := w.last_offset;
         before := k.committed; committed := k.committed;
-
-        -- The common case: workers complete their whole leases. IS TRUE keeps the planner on the index of leases.
-        WITH whole AS (
-            DELETE FROM queen.log_spans x
-             USING unnest(w.groups) AS g (n) CROSS JOIN LATERAL (SELECT l.ctid FROM queen.log_spans l WHERE l.lease = p_lease[g.n] OFFSET 0) l
-             WHERE w.independent AND k.partition_id IS NOT NULL AND p_low[g.n] IS NOT NULL AND p_sig[g.n] IS NULL
-               AND x.ctid = l.ctid AND (x.partition_id = w.id AND x.consumer_group = w.grp AND x.due > v_now
-                   AND x.last_offset = p_done[g.n] AND x.leased_from <= p_low[g.n]) IS TRUE
-            RETURNING g.n, x.last_offset - x.first_offset + 1 AS messages)
-        SELECT array_agg(x.n), array_agg(x.messages) INTO v_whole, v_sizes FROM whole x;
 
         FOREACH i IN ARRAY w.groups LOOP
             ordinal := i; outcome := queen.outcome_decided_spans(); act := queen.act_none();
@@ -96,8 +108,8 @@ BEGIN
                     EXIT decision;
                 END IF;
 
-                IF i = ANY (v_whole) THEN
-                    released := true; skipped := v_sizes[array_position(v_whole, i)];
+                IF i = ANY (w.whole) THEN
+                    released := true; skipped := w.sizes[array_position(w.whole, i)];
                     k.leases := k.leases - 1;
                     EXIT decision;
                 END IF;
@@ -193,7 +205,7 @@ BEGIN
 
                     DELETE FROM queen.log_spans x WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
                     released := released OR s.due > v_now;
-                    k.leases := k.leases - 1;
+                    k.leases := k.leases - 1; v_changed := true;
                     CONTINUE WHEN d.at IS NULL;
 
                     IF queen.act_dead_letter() = ANY (v_acts) THEN
@@ -236,16 +248,33 @@ BEGIN
             IF outcome = queen.outcome_decided_spans() AND (skipped > 0 OR released) THEN
                 k.unfinished := k.unfinished - skipped;
                 k.total_consumed := k.total_consumed + skipped;
+                committed := CASE WHEN k.unfinished = 0 THEN k.handed_to ELSE k.committed END;
+                v_changed := true;
                 IF v_full THEN
                     wait_ms := 0;
                 END IF;
             END IF;
             RETURN NEXT;
         END LOOP;
-        IF k IS DISTINCT FROM v_before THEN
+        CONTINUE WHEN NOT v_changed;
+        IF k.next_cancelled IS NULL AND k.retry_at IS NULL THEN
+            v_cursors := v_cursors || k; v_rows := v_rows || w.version;
+        ELSE
             PERFORM queen.store_span_cursor(k);
         END IF;
     END LOOP;
+
+    -- queen.store_span_cursor for all cursors without cancels or a hold. None is updated twice, which would lock its partition.
+    UPDATE queen.log_consumers c
+       SET committed = CASE WHEN n.unfinished = 0 THEN c.handed_to ELSE coalesce((
+               SELECT x.first_offset - 1 FROM queen.log_spans x
+                WHERE x.partition_id = c.partition_id AND x.consumer_group = c.consumer_group AND x.last_offset > c.committed
+                ORDER BY x.last_offset LIMIT 1), c.handed_to) END,
+           unfinished = n.unfinished, leases = n.leases, total_consumed = n.total_consumed,
+           next_expiry = CASE WHEN n.leases > 0 THEN c.next_expiry END,
+           next_retry = CASE WHEN n.unfinished > 0 THEN n.next_retry END
+      FROM (SELECT u.version, (u.changed).* FROM (SELECT unnest(v_rows) AS version, unnest(v_cursors) AS changed) u) n
+     WHERE c.ctid = n.version;
 END $$;
 
 -- As brokers of 0.4.0 call it: without p_reports.
