@@ -81,6 +81,7 @@ func (s *leaseSet) commit(claims []store.Claim) []batch.Call[store.Claim, []stor
 				Items:         slices.Repeat([]store.AckItemVerdict{{Success: true}}, len(c.In.Items)),
 				LeaseReleased: true, Unordered: true, Advanced: acks.messages[i],
 				PartitionID: acks.completions[i].Partition, QueueID: s.queue.ID, Queue: s.queue.Name,
+				Committed: -1, // unknown; other jobs may be unfinished
 			}
 		}
 	case wire.AsError(err).Outcome == wire.OutcomeUnknown:

@@ -259,7 +259,8 @@ type Suspect struct {
 	Partition int64
 	Delay     time.Duration // delayedProcessing of the queue
 
-	resets int64 // of the ready set; a probe from before a reload is outdated
+	resets int64     // of the ready set; a probe from before a reload is outdated
+	listed time.Time // before the probe
 }
 
 // ownLeaseGrace is how long this broker's own leases go unprobed. Most acks return to the broker that delivered the
@@ -293,7 +294,7 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 				seen[e.partition] = true
 				found = append(found, Suspect{
 					Key: Key{b.key.tenant, b.key.queue, r.group}, Partition: e.partition, Delay: time.Duration(r.delay.Load()),
-					resets: r.resets.Load(),
+					resets: r.resets.Load(), listed: now,
 				})
 			}
 		}
@@ -308,8 +309,10 @@ func (reg *Registry) Probed(s Suspect, p *Pending) {
 		if e == nil || e.state != leased || s.resets != r.resets.Load() {
 			return
 		}
-		if p == nil && e.shareSize() > 0 { // a job may have started since the probe, so keep the alarm
-			r.waitSharedLocked(e, delayed, e.alarm.at)
+		if p == nil && e.shareSize() > 0 {
+			if !r.dropAlarmLocked(e, s.listed) {
+				r.waitSharedLocked(e, delayed, e.alarm.at)
+			}
 			return
 		}
 		if p == nil {

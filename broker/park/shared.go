@@ -135,3 +135,22 @@ func (r *Ring) waitSharedLocked(e *entry, s state, until time.Time) {
 
 // awaitsNewJob reports whether a shared entry waits for its alarm with nothing to claim, and a new job would end that wait.
 func (e *entry) awaitsNewJob() bool { return e.shareSize() > 0 && e.full == 1 && e.available() == 0 }
+
+// JobsFinished reports that a statement sent after the given time found all of the group's jobs in a shared partition finished.
+func (reg *Registry) JobsFinished(k Key, partition int64, after time.Time) {
+	reg.withRings(k, func(r *Ring) {
+		if e := r.entries.At(partition); e != nil {
+			r.dropAlarmLocked(e, after)
+		}
+	})
+}
+
+// dropAlarmLocked makes a shared entry idle whose jobs were all finished after the given time, and reports whether it did. An alarm
+// that was set since then stays, because it may belong to a newer job.
+func (r *Ring) dropAlarmLocked(e *entry, after time.Time) bool {
+	outdated := e.awaitsNewJob() && e.touched.Before(after)
+	if outdated {
+		r.idleOrOfferLocked(e, e.last)
+	}
+	return outdated
+}
