@@ -12,19 +12,19 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-var ackCompletedCall = hotStatement("ack completed", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed,
+var ackCompletedCall = limitedStatement("ack completed", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed,
   last_offset, act, signal, released, offsets, skipped
-FROM queen.ack_completed($1, $2, $3, $4, $5, $6)`, true)
+FROM queen.ack_completed($1, $2, $3, $4, $5, $6)`, 7)
 
-var ackCall = hotStatement("ack", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
+var ackCall = limitedStatement("ack", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
   act, signal, released, offsets, skipped, wait_ms
 FROM queen.ack_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23,
-  $24, $25)`, true)
+  $24, $25)`, 26)
 
-var ackSpansCall = hotStatement("ack spans", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
+var ackSpansCall = limitedStatement("ack spans", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
   act, signal, released, offsets, skipped, wait_ms
 FROM queen.ack_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23,
-  $24, $25, NULL, NULL, $26)`, true)
+  $24, $25, NULL, NULL, $26)`, 27)
 
 // Columns of the three ack routines.
 const (
@@ -63,6 +63,7 @@ func (s *Store) ackCompleted(ctx context.Context, b *ackBundle, jobs []*ackJob) 
 	c.uuids(n, func(i int) uuid.UUID { return jobs[i].lease.UUID })
 	c.int8s(n, func(i int) int64 { return jobs[i].summary.low })
 	c.int8s(n, func(i int) int64 { return jobs[i].summary.completed })
+	c.int8(s.lockTimeout(ctx).Milliseconds())
 	return s.ackAndClaim(ctx, conn.Conn(), b, jobs, execution{ackCompletedCall, c, func(r [][]byte) { b.advance(jobs[asInt8(r[ackColOrdinal])-1], r) }})
 }
 
@@ -91,6 +92,7 @@ func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob) erro
 		routine = ackSpansCall
 		b.writeReports(c, jobs)
 	}
+	c.int8(s.lockTimeout(ctx).Milliseconds())
 	err := s.run(needsHeartbeat(ctx), routine, c, func(r [][]byte) {
 		answered++
 		b.advance(jobs[asInt8(r[ackColOrdinal])-1], r)

@@ -22,6 +22,8 @@ type hot struct {
 	op      string // names the statement on the connection and the operation in errors
 	sql     string
 	commits bool // not to be cancelled once sent
+
+	setsLockTimeout bool // see limitedStatement
 }
 
 func hotStatement(op, sql string, commits bool) *hot {

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,15 @@ const (
 // Routines that set their own lock_timeout take it from queen.cursor_wait. Both settings end with the transaction.
 var setLockTimeoutCall = hotStatement("set lock timeout",
 	`SELECT set_config('lock_timeout', set_config('queen.cursor_wait', $1::bigint::text, true), true)`, true)
+
+// limitedStatement is a call of a routine that needs no setLockTimeoutCall before it. The parameter with the given number is the
+// transaction's lock timeout in milliseconds; 0 keeps the session's. The subquery makes set_config run once, before the routine.
+func limitedStatement(op, sql string, parameter int) *hot {
+	h := hotStatement(op, sql+fmt.Sprintf(`
+WHERE (SELECT CASE WHEN $%d::bigint = 0 THEN '' ELSE set_config('lock_timeout', $%[1]d::text, true) END) IS NOT NULL`, parameter), true)
+	h.setsLockTimeout = true
+	return h
+}
 
 // commitTimes holds the durations of the latest batches that wrote something.
 type commitTimes struct {
@@ -52,7 +62,7 @@ func (s *Store) lockTimeout(ctx context.Context) time.Duration {
 // commitLimited is commitTogether under the lock timeout of ctx, which it sets in the same round trip.
 func (s *Store) commitLimited(ctx context.Context, conn *pgx.Conn, all ...execution) (completed int, err error) {
 	timeout := s.lockTimeout(ctx)
-	if timeout == 0 {
+	if timeout == 0 || all[0].setsLockTimeout {
 		return commitTogether(conn, all...)
 	}
 	setting := newCall()
@@ -65,7 +75,7 @@ func (s *Store) commitLimited(ctx context.Context, conn *pgx.Conn, all ...execut
 
 // runLimited is runOn under the lock timeout of ctx. Reads wait for no row, so they need none.
 func (s *Store) runLimited(ctx context.Context, conn *pgx.Conn, e execution) error {
-	if _, limited := dbwork.LockWaitOf(ctx); !limited || !e.commits {
+	if _, limited := dbwork.LockWaitOf(ctx); !limited || !e.commits || e.setsLockTimeout {
 		return runOn(ctx, conn, e.hot, e.call, e.each)
 	}
 	_, err := s.commitLimited(ctx, conn, e)

@@ -67,3 +67,33 @@ func TestALockTimeoutKeepsTheResultsOfEarlierCommits(t *testing.T) {
 		t.Errorf("transaction: %v, want a lock timeout", err)
 	}
 }
+
+func TestAnAckSetsItsLockTimeoutBeforeItsRoutineRuns(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(`CREATE FUNCTION note_timeout() RETURNS trigger LANGUAGE plpgsql AS $$
+		BEGIN NEW.last_error := current_setting('lock_timeout'); RETURN NEW; END $$;
+		CREATE TRIGGER note_timeout BEFORE UPDATE ON queen.log_consumers FOR EACH ROW EXECUTE FUNCTION note_timeout()`)
+	defer w.exec("DROP FUNCTION note_timeout CASCADE")
+	for round := range 8 { // PostgreSQL changes to a generic plan after five
+		ctx, want := dbwork.WithLockWait(w.ctx, dbwork.LockWait{Timeout: 3 * time.Second}), "3s"
+		if round%2 == 1 {
+			ctx, want = w.ctx, "5s"
+		}
+		j := w.newJobs("")
+		j.push(j.lane, 1)
+		acks := []AckGroup{j.runJob(0, wire.AckCompleted)}
+		for _, status := range []wire.AckStatus{wire.AckCompleted, wire.AckRetry} {
+			l := w.lane(fmt.Sprint(round, status))
+			w.push(l, 1)
+			lease, _ := w.lease(l, 1)
+			acks = append(acks, w.group(l, lease, known(0, status)))
+		}
+		for i, v := range noError(w.store.AckBundle(ctx, acks)) {
+			var got string
+			if w.scan("SELECT last_error FROM queen.log_consumers WHERE partition_id = $1", []any{v.PartitionID}, &got); got != want {
+				t.Errorf("round %d, ack %d: the lock timeout was %s, want %s", round, i, got, want)
+			}
+		}
+	}
+}
