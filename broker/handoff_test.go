@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -76,14 +75,17 @@ func observe(t *testing.T) (*world, *observedStore) {
 // caughtUp is observe with a queue "q" whose only message, "first", has been consumed.
 func caughtUp(t *testing.T) (*world, *observedStore) {
 	t.Helper()
-	if runtime.GOOS != "linux" {
-		t.Skip("polls are detached only on Linux")
-	}
 	w, db := observe(t)
-	w.one("q", "first")
-	w.ack("completed", wire.QueueModeGroup, w.pop("q").Messages...)
+	w.consumeFirst()
 	db.candidates.Store(0)
 	return w, db
+}
+
+// onBothKinds runs a test on an ordered and on an unordered queue whose group has caught up.
+func onBothKinds(t *testing.T, test func(*testing.T, *world, *observedStore)) {
+	t.Parallel()
+	t.Run("ordered", func(t *testing.T) { w, db := caughtUp(t); test(t, w, db) })
+	t.Run("unordered", func(t *testing.T) { w, db := quietJobs(t); test(t, w, db) })
 }
 
 const longPoll = "q?wait=true&timeout=90000"
@@ -113,9 +115,9 @@ func TestAParkedPollIsLeasedInThePushsCommit(t *testing.T) {
 	testkit.Eventually(w.t, testkit.Patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
 }
 
-func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) {
-	t.Parallel()
-	w, db := caughtUp(t)
+func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) { onBothKinds(t, pushStoresNothing) }
+
+func pushStoresNothing(t *testing.T, w *world, db *observedStore) {
 	poll := w.parks("q?batch=1")
 	for status, fault := range map[int]func() error{
 		201: func() error { return nil }, // a duplicate
@@ -133,9 +135,9 @@ func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) {
 	w.wantOnly(w.receive("the poll", poll), "a")
 }
 
-func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) {
-	t.Parallel()
-	w, db := caughtUp(t)
+func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) { onBothKinds(t, hangUpDuringThePush) }
+
+func hangUpDuringThePush(t *testing.T, w *world, db *observedStore) {
 	defer w.dialPoll(longPoll + "&leaseSeconds=600").Close()
 	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	partition, _ := w.b.names.Partition(DefaultTenant, "q", wire.DefaultPartition)
@@ -144,7 +146,9 @@ func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) {
 		return false
 	})
 	w.one("q", "a")
-	w.wantOnly(w.pop(longPoll), "a")
+	if m := w.job(""); m.TransactionID != "a" || m.DeliveryAttempt != 1 {
+		t.Errorf("got %+v, want the first attempt of a", m)
+	}
 	if n := db.inPush.Load(); n != 1 {
 		t.Errorf("%d claims in the push, want 1", n)
 	}

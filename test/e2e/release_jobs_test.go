@@ -4,11 +4,15 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/apitest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 func TestReleasedAndCurrentBrokersShareJobs(t *testing.T) { forReleases(t, 6, brokersShareJobs) }
@@ -55,6 +59,60 @@ func brokersShareJobs(t *testing.T, rel release) {
 			t.Fatalf("job %d was not delivered", offset)
 		}
 	}
+}
+
+func TestReleasedBrokerSettlesJobsLeasedInAPush(t *testing.T) {
+	forReleases(t, 7, releasedBrokerSettlesJobsLeasedInAPush)
+}
+
+func releasedBrokerSettlesJobsLeasedInAPush(t *testing.T, rel release) {
+	const pop = "/pop/queue/q?wait=true&timeout=50000"
+	db := pgtest.New(t)
+	old, today := brokersOn(t, rel, db.Config().ConnString())
+	old("POST", "/configure", `{"queue":"q","options":{"unordered":true,"leaseTime":600}}`).shows(t, 200)
+	settle := func(broker func(method, path, body string) reply, job apitest.Message, status string) {
+		broker("POST", "/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q,"status":%q}`,
+			job.TransactionID, job.PartitionID, job.LeaseID, status)).shows(t, 200, `"leaseReleased":true`)
+	}
+	// handOver tries until a poll has parked before the push.
+	handOver := func() (job apitest.Message) {
+		testkit.Eventually(t, testkit.Patience, "a job is leased in its push", func() (together bool) {
+			got := make(chan reply, 1)
+			go func() { got <- today("GET", pop, "") }()
+			time.Sleep(50 * time.Millisecond)
+			today("POST", "/push", `{"items":[{"queue":"q","payload":1}]}`).shows(t, 201)
+			job = decode[apitest.Popped](t, (<-got).body).Messages[0]
+			if err := db.QueryRow(t.Context(), `SELECT s.xmin = g.xmin FROM queen.log_spans s, queen.log_segments g
+				WHERE s.last_offset = $1 AND g.base_offset = $1`, job.Offset).Scan(&together); err != nil {
+				t.Fatal(err)
+			}
+			if !together {
+				settle(old, job, "completed")
+			}
+			return together
+		})
+		return job
+	}
+	redelivered := func(job apitest.Message) apitest.Message {
+		again := decode[apitest.Popped](t, old("GET", pop, "").body).Messages[0]
+		if again.ID != job.ID || again.DeliveryAttempt != 2 {
+			t.Fatalf("got %+v, want the second attempt of %+v", again, job)
+		}
+		return again
+	}
+
+	completed, failed, abandoned := handOver(), handOver(), handOver()
+	old("GET", "/pop/queue/q", "").shows(t, 204)
+	old("POST", "/lease/"+completed.LeaseID+"/extend", `{"seconds":900}`).shows(t, 200, `"success":true`)
+	settle(old, completed, "completed")
+	settle(old, failed, "failed")
+	settle(today, redelivered(failed), "completed")
+	if _, err := db.Exec(t.Context(), "UPDATE queen.log_spans SET due = now(); UPDATE queen.log_consumers SET next_expiry = now()"); err != nil {
+		t.Fatal(err)
+	}
+	settle(old, redelivered(abandoned), "completed")
+	settle(today, handOver(), "completed")
+	old("GET", "/resources/queues/q/depth", "").shows(t, 200, `"partition":"Default","pending":0`)
 }
 
 func TestReleasedBrokersServeReusedIDs(t *testing.T) {

@@ -14,7 +14,11 @@ import (
 
 // brokersSideBySide starts a released broker and a current one on one database.
 func brokersSideBySide(t *testing.T, rel release) (old, today func(method, path, body string) reply) {
-	env := []string{"QUEENGATE_POSTGRES_DSN=" + pgtest.DSN(t), "QUEENGATE_POSTGRES_BROKER_POOL=8", "QUEENGATE_BROKER_TENANCY=false"}
+	return brokersOn(t, rel, pgtest.DSN(t))
+}
+
+func brokersOn(t *testing.T, rel release, dsn string) (old, today func(method, path, body string) reply) {
+	env := []string{"QUEENGATE_POSTGRES_DSN=" + dsn, "QUEENGATE_POSTGRES_BROKER_POOL=8", "QUEENGATE_BROKER_TENANCY=false"}
 	commandOutput(t, "env", env[0], stack.Binary(t), "migrate", "--set", "broker")
 	startBroker := func(binary string) func(method, path, body string) reply {
 		addr := testkit.FreeAddr(t)
