@@ -19,11 +19,12 @@ const (
 	stampEnd         = len(`{"at":`) + stampWidth
 )
 
-// soakLedger verifies one tenant's deliveries in constant memory. The tenant pushes to its partitions in turn, so the
+// soakLedger verifies one tenant's deliveries without listing them. The tenant pushes to its partitions in turn, so the
 // number of messages that a partition has delivered determines the next one.
 type soakLedger struct {
 	tenant    int64
 	delivered [soakPartitions]int64
+	early     map[int64]bool // jobs that have overtaken their predecessor; nil if the queue is ordered
 }
 
 // verify checks a message's tenant, order and content, and reports whether this is its first delivery.
@@ -35,12 +36,19 @@ func (l *soakLedger) verify(serial int64, payload []byte) (first bool, err error
 		return false, fmt.Errorf("tenant %d received message %d of another tenant", l.tenant, serial)
 	case len(payload) != payloadBytes || !bytes.Equal(payload[stampEnd:], payloadOf(serial)[stampEnd:]):
 		return false, fmt.Errorf("message %d has the wrong payload %q", serial, payload)
-	case n/soakPartitions > *delivered:
-		return false, fmt.Errorf("message %d arrived before its predecessor", serial)
-	case n/soakPartitions < *delivered:
+	case n/soakPartitions < *delivered || l.early[n]:
 		return false, nil
+	case n/soakPartitions > *delivered && l.early == nil:
+		return false, fmt.Errorf("message %d arrived before its predecessor", serial)
+	case n/soakPartitions > *delivered:
+		l.early[n] = true
+		return true, nil
 	}
 	*delivered++
+	for n += soakPartitions; l.early[n]; n += soakPartitions {
+		delete(l.early, n)
+		*delivered++
+	}
 	return true, nil
 }
 

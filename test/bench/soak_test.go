@@ -33,6 +33,21 @@ func TestSoakLedgerDetectsBadDeliveries(t *testing.T) {
 	}
 }
 
+func TestSoakLedgerCountsEachJobOnceInAnyOrder(t *testing.T) {
+	t.Parallel()
+	l, seen := soakLedger{early: map[int64]bool{}}, map[int64]bool{}
+	for _, position := range []int64{2, 1, 2, 0, 1, 3} {
+		serial := position * soakPartitions
+		if first, err := l.verify(serial, payloadOf(serial)); err != nil || first == seen[serial] {
+			t.Errorf("job %d: got %v, %v", position, first, err)
+		}
+		seen[serial] = true
+	}
+	if l.delivered[0] != 4 || len(l.early) != 0 {
+		t.Errorf("the ledger ends as %+v", l)
+	}
+}
+
 func TestRecoveryTimeNeedsALastingReturn(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

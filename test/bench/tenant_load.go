@@ -92,7 +92,11 @@ func (r *tenantLoad) createTenant(ctx context.Context, operator *retryingConn, i
 		return nil, err
 	}
 	conn := retryingConn{target: r.withKey(*created.APIKey), retries: &r.retries}
-	return &soakTenant{producer: conn, consumer: conn, request: conn.target.pushRequest(soakQueue, 1), ledger: soakLedger{tenant: int64(i)}}, nil
+	ledger := soakLedger{tenant: int64(i)}
+	if r.unordered {
+		ledger.early = map[int64]bool{}
+	}
+	return &soakTenant{producer: conn, consumer: conn, request: conn.target.pushRequest(soakQueue, 1), ledger: ledger}, nil
 }
 
 func (r *tenantLoad) eachTenant(f func(*soakTenant) error) error {
