@@ -88,7 +88,7 @@ BEGIN
              USING (SELECT c.id, c.grp, unnest(c.groups) AS n FROM cursors c WHERE c.independent AND c.version IS NOT NULL) g
              CROSS JOIN LATERAL (SELECT l.ctid FROM queen.log_spans l WHERE l.lease = p_lease[g.n] OFFSET 0) l
              WHERE x.ctid = l.ctid AND (p_sig[g.n] IS NULL AND x.partition_id = g.id AND x.consumer_group = g.grp AND x.due > clock_timestamp()
-                   AND x.last_offset = p_done[g.n] AND x.leased_from <= p_low[g.n]) IS TRUE
+                   AND x.lease = p_lease[g.n] AND x.last_offset = p_done[g.n] AND x.leased_from <= p_low[g.n]) IS TRUE
             RETURNING g.n, x.last_offset - x.first_offset + 1 AS messages)
         SELECT c.*, ARRAY(SELECT x.n FROM whole x) AS whole, ARRAY(SELECT x.messages FROM whole x) AS sizes FROM cursors c
     LOOP
