@@ -154,7 +154,7 @@ func tenantReader(t *testing.T, s *system, script string) (string, []string) {
 		scopes := strings.Split(keyPlaceholder.FindStringSubmatch(placeholder)[1], ", ")
 		return admin.want(201, "POST /api/console/keys", m{"name": "reader", "scopes": scopes}).text("key")
 	})
-	if login := shellBlock.FindStringSubmatch(readPage(t, "guides/console-api.md"))[1]; callsConsole && !strings.HasPrefix(script, login) {
+	if login := shellBlock.FindStringSubmatch(readPage(t, "reference/console-api.md"))[1]; callsConsole && !strings.HasPrefix(script, login) {
 		script = login + script
 	}
 	return script, append(env, "EMAIL="+email, "PASSWORD="+memberPassword)

@@ -6,7 +6,7 @@ import (
 	"github.com/queengate/queengate/internal/findings"
 )
 
-// The states of a finding. docs/guides/findings.md describes its life.
+// The states of a finding. docs/reference/findings.md describes its life.
 const (
 	absent  = ""
 	pending = "pending" // present, but not yet for long enough to be reported

@@ -69,7 +69,7 @@ func TestTableTellsZeroFromNotMeasured(t *testing.T) {
 // test/arch checks that the named Go tests exist.
 func TestEveryDegradedStateNamesItsTest(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/operations/degraded-states.md")
+	page, err := os.ReadFile("../../../../docs/reference/degraded-states.md")
 	if err != nil {
 		t.Fatal(err)
 	}
