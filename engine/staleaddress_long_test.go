@@ -98,7 +98,7 @@ func TestPushesWaitInTheSpoolWhileAnotherDatabaseHasTheAddress(t *testing.T) {
 	p.awaitStored(p.accepted)
 }
 
-// It follows docs/operations/logical-replication.md.
+// It follows docs/operations/postgresql-ha.md.
 func TestARunningBrokerFollowsABlueGreenSwitch(t *testing.T) {
 	blue, green := pgtest.NewServer(t, nil, "wal_level=logical"), pgtest.NewServer(t, nil)
 	p := newProducer(t, blue)

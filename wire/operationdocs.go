@@ -112,10 +112,10 @@ var operationDocs = map[Op]operationDoc{
 	OpRedriveStatus:     {"guides/dead-letters", "not_found", "Poll this until `state` is no longer `running`. If the bulk replay has failed, `errorMessage` says why."},
 	OpCancelRedrive:     {"guides/dead-letters", "not_found", "Stops a running bulk replay. The messages that it has already replayed stay in their queue."},
 
-	OpAddTrace:        {"guides/trace-events", "", "Attaches a note with any JSON data to a message. Give related events a common trace name, such as an order number, to read them together."},
-	OpTraceNames:      {"guides/trace-events", "", "Returns a page of the names that trace events were given."},
-	OpTracesByName:    {"guides/trace-events", "", "Returns the events with this trace name from all queues, newest first."},
-	OpTracesOfMessage: {"guides/trace-events", "", "Returns the first 1,000 events of the message with this `partitionId` and `transactionId`."},
+	OpAddTrace:        {"guides/job-tracing#record-trace-events", "", "Attaches a note with any JSON data to a message. Give related events a common trace name, such as an order number, to read them together."},
+	OpTraceNames:      {"guides/job-tracing#record-trace-events", "", "Returns a page of the names that trace events were given."},
+	OpTracesByName:    {"guides/job-tracing#record-trace-events", "", "Returns the events with this trace name from all queues, newest first."},
+	OpTracesOfMessage: {"guides/job-tracing#record-trace-events", "", "Returns the first 1,000 events of the message with this `partitionId` and `transactionId`."},
 
 	OpStatusQueues:         {"guides/dashboard", "", "Returns a page of queues, sorted by name, with their message counts."},
 	OpStatusQueue:          {"guides/dashboard", "not_found", "Returns the queue and a page of its partitions. The totals cover all partitions."},
@@ -157,11 +157,11 @@ var operationDocs = map[Op]operationDoc{
 	OpKVNamespaces: {"guides/kv", "", "Returns a page of the namespaces that have keys."},
 	OpKVList:       {"guides/kv", kvErrors, "Returns a page of keys in byte order, optionally only those with a `prefix`."},
 
-	OpTimers:      {"guides/timers", "timers_bad_request timers_quota_exceeded timer_horizon_exceeded timers_disabled timers_unavailable", "Applies up to 256 operations together or not at all. A timer pushes one message when it is due, and its `payload` is JSON in base64. Scheduling needs the scope `produce` and the plan feature `timers`."},
-	OpListTimers:  {"guides/timers", "timers_bad_request", "Lists the timers whose keys start with `prefix`, or counts them with `mode=count`."},
-	OpGetTimer:    {"guides/timers", "", "Looks up a timer by its key. A timer that has fired or was cancelled is no longer found."},
-	OpCancelTimer: {"guides/timers", "timers_unavailable", "After the result `cancelled`, the timer never fires. After `absent`, it may have fired already."},
-	OpTimerQueues: {"guides/timers", "", "Use this to find the queues whose timers you can list. Delayed jobs count as timers."},
+	OpTimers:      {"guides/delayed-jobs#timers", "timers_bad_request timers_quota_exceeded timer_horizon_exceeded timers_disabled timers_unavailable", "Applies up to 256 operations together or not at all. A timer pushes one message when it is due, and its `payload` is JSON in base64. Scheduling needs the scope `produce` and the plan feature `timers`."},
+	OpListTimers:  {"guides/delayed-jobs#timers", "timers_bad_request", "Lists the timers whose keys start with `prefix`, or counts them with `mode=count`."},
+	OpGetTimer:    {"guides/delayed-jobs#timers", "", "Looks up a timer by its key. A timer that has fired or was cancelled is no longer found."},
+	OpCancelTimer: {"guides/delayed-jobs#timers", "timers_unavailable", "After the result `cancelled`, the timer never fires. After `absent`, it may have fired already."},
+	OpTimerQueues: {"guides/delayed-jobs#timers", "", "Use this to find the queues whose timers you can list. Delayed jobs count as timers."},
 
 	OpPutSchedule:    {"guides/schedules", "quota_exceeded", "The schedule pushes its message at each tick of a cron expression. Declaring it again neither skips nor repeats a tick, and keeps a pause unless you send `paused`."},
 	OpListSchedules:  {"guides/schedules", "", "Returns a page of schedules without their payloads."},

@@ -31,7 +31,7 @@ const noIdentity = "none"
 
 var errOtherDatabase = errors.New("the address leads to another installation's database")
 
-// identityCheck keeps a process on one database: docs/operations/stale-addresses.md.
+// identityCheck keeps a process on one database: docs/operations/replaced-databases.md.
 type identityCheck struct {
 	set      migrations.Set
 	spoolDir string // optional

@@ -59,7 +59,7 @@ var Kinds = map[string]Kind{
 	Expired:     {guide: "/docs/guides/retention", rest: "affected queue", restPage: "queues", Tally: true, Past: true, CoveredBy: "messages.expired"},
 	Schedule:    {guide: "/docs/guides/schedules", rest: "failing schedule", restPage: "schedules", EndedBy: scheduleRemovals},
 	Limit:       {guide: "/docs/guides/handle-limits", WarnedBy: "quota.threshold_reached"},
-	Refusals:    {guide: "/docs/guides/refusals"},
+	Refusals:    {guide: "/docs/guides/handle-limits#find-out-why-a-request-was-refused"},
 	ExpiringKey: {guide: "/docs/guides/authentication", rest: "expiring key", restPage: "keys", WarnedBy: "key.expiring"},
 	Webhook:     {guide: "/docs/guides/webhooks", rest: "disabled webhook", restPage: "webhooks"},
 	Status:      {Account: true, CoveredBy: "cluster.status_changed"},

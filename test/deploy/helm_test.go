@@ -99,7 +99,7 @@ func TestHelm(t *testing.T) {
 		notes=$(enlarge); [[ $notes != *ACTION* ]]
 		helm rollback queengate 1`)
 
-	run("add a cell", "echo postgres://queen@db-b/queen > postgres.dsn\n"+commands(t, "adding-a-cell.md", "With Helm")+`
+	run("add a cell", "echo postgres://queen@db-b/queen > postgres.dsn\n"+commands(t, "moving-clusters.md", "With Helm")+`
 		# prints: queenctl cells create b --brokers http://cell-b-broker-0.cell-b-broker.default.svc:6632,
 		kubectl get statefulset cell-b-broker -o jsonpath='{..env[?(@.name=="QUEENGATE_BROKER_CELL")].value}.'   # prints: b.
 		test -z "$(kubectl get statefulsets,deployments,services,networkpolicies -l app.kubernetes.io/instance=cell-b -o name | grep gateway)"`)

@@ -179,8 +179,8 @@ func addACell(t *testing.T, m *machine) {
 		echo 'host b b 10.0.1.11/32 scram-sha-256' >> /etc/postgresql/15/b/pg_hba.conf
 		pg_ctlcluster 15 b start
 		runuser -u postgres -- psql -p 5433 -c "CREATE ROLE b LOGIN PASSWORD 'secret'" -c 'CREATE DATABASE b OWNER b ENCODING UTF8 TEMPLATE template0'`)
-	second.run(t, commands(t, "adding-a-cell.md", "With the Debian package"), "systemctl start queengate-migrate")
-	m.run(t, commands(t, "adding-a-cell.md", "Register it"), `
+	second.run(t, commands(t, "moving-clusters.md", "With the Debian package"), "systemctl start queengate-migrate")
+	m.run(t, commands(t, "moving-clusters.md", "Register it"), `
 		curl -fsS --retry 30 --retry-delay 2 --retry-all-errors https://globex.mq.example.com/api/v1/push \
 			-H "Authorization: Bearer $(queenctl keys create globex first)" --json '{"items": [{"queue": "in-cell-b", "payload": 1}]}'
 		cd /; runuser -u postgres -- psql -p 5433 b -c 'SELECT name FROM queen.queues'   # prints: (1 row)

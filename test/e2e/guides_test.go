@@ -41,8 +41,8 @@ const manualRoot = "../../docs/"
 // operatorPages are run with the operator key. test/deploy runs the pages that install or restart a server.
 var operatorPages = []string{
 	"operations/configuration-in-git.md",
-	"operations/activity.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
-	"operations/queenctl.md", "operations/usage.md", "operations/webhooks.md",
+	"operations/capacity.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
+	"operations/tenants-and-plans.md", "operations/billing.md", "operations/webhooks.md",
 }
 
 // tenantPages returns the guides, and the reference pages that their index lists.
