@@ -36,13 +36,16 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 
 const strictCurl = `curl() { command curl --no-progress-meter --fail-with-body "$@"; }` + "\n"
 
-const manualRoot = "../../docs/"
+const (
+	manualRoot = "../../docs/"
+	adminGuide = "operations/tenants-and-plans.md"
+)
 
 // operatorPages are run with the operator key. test/deploy runs the pages that install or restart a server.
 var operatorPages = []string{
 	"operations/configuration-in-git.md",
 	"operations/capacity.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
-	"operations/tenants-and-plans.md", "operations/billing.md", "operations/webhooks.md",
+	adminGuide, "operations/webhooks.md",
 }
 
 // tenantPages returns the guides, and the reference pages that their index lists.
@@ -83,16 +86,13 @@ func testPages(t *testing.T, tenantShell, operatorShell guideShell) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, out := runGuide(t, shell, reader, script, "PATH="+tools+":"+os.Getenv("PATH"))
+			s, out := runGuide(t, shell, reader, script, "PATH="+tools+":"+os.Getenv("PATH"))
 			checkShownResponses(t, readPage(t, page), out)
+			if page == adminGuide {
+				s.asOperator(t).get("/tenants/northwind").has(`{"status":"deleting"}`)
+			}
 		})
 	}
-}
-
-func TestAdminGuideRuns(t *testing.T) {
-	t.Parallel()
-	s, _ := runGuide(t, runInBash, operatorReader, guideScript(t, "operations/tenants-and-plans.md"))
-	s.asOperator(t).get("/tenants/acme").has(`{"status":"deleting"}`)
 }
 
 // A guideShell runs a script and returns its output. A failed command fails the test.
