@@ -24,7 +24,6 @@ const (
 func TestReferenceTablesAreUpToDate(t *testing.T) {
 	for page, table := range map[string]string{
 		"reference/api": routeTable(), "reference/limits": limitTable(), "reference/metrics": metricTable(t),
-		"adr/README": decisionIndex(t),
 	} {
 		name := "docs/" + page + ".md"
 		before, rest, _ := strings.Cut(readFile(t, name), generatedBegin)
@@ -102,8 +101,9 @@ func limitTable() string {
 	return table
 }
 
-// decisionIndex lists the architecture decision records by the titles in their first lines.
-func decisionIndex(t *testing.T) (index string) {
+func TestEveryDecisionIsIndexedByItsTitle(t *testing.T) {
+	t.Parallel()
+	index := readFile(t, "docs/adr/README.md")
 	paths, err := filepath.Glob(repositoryRoot + "docs/adr/0*.md")
 	if err != nil {
 		t.Fatal(err)
@@ -115,7 +115,8 @@ func decisionIndex(t *testing.T) (index string) {
 		if !found {
 			t.Errorf("docs/adr/%s starts with %q, want \"# NUMBER. Title\"", name, heading)
 		}
-		index += fmt.Sprintf("- [%s](%s): %s\n", number, name, title)
+		if line := fmt.Sprintf("- [%s](%s): %s\n", number, name, title); strings.Count(index, line) != 1 {
+			t.Errorf("docs/adr/README.md must have this line once, under a design page:\n%s", line)
+		}
 	}
-	return index
 }
