@@ -51,7 +51,7 @@ func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
 	for _, name := range sourceFiles(t) {
 		indexes := indexesOf[path.Dir(name)]
 		listed := slices.ContainsFunc(indexes, func(index string) bool { return slices.Contains(linkedFrom[name], index) })
-		if indexes != nil && path.Ext(name) == ".md" && path.Base(name) != "README.md" && !listed {
+		if indexes != nil && path.Ext(name) == ".md" && path.Base(name) != "README.md" && !listed && afterMove(t, name) == name {
 			t.Errorf("%s is not listed in %s", name, strings.Join(indexes, " or "))
 		}
 	}

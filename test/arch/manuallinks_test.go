@@ -35,15 +35,20 @@ func programs(t *testing.T) map[string]string {
 	return texts
 }
 
-func TestProgramsLinkToServedPages(t *testing.T) {
-	t.Parallel()
+// servedPages returns the files of the pages that a gateway serves, by their path below /docs/.
+func servedPages(t *testing.T) map[string]string {
 	const index = "docs/guides/README.md"
-	pages := map[string]string{"": index} // by path below /docs/
+	pages := map[string]string{"": index}
 	for _, m := range markdownLink.FindAllStringSubmatch(readFile(t, index), -1) {
 		file, _, _ := strings.Cut(path.Join(path.Dir(index), m[1]), "#")
 		pages[strings.TrimSuffix(strings.TrimPrefix(file, "docs/"), ".md")] = file
 	}
-	checked := map[string]bool{}
+	return pages
+}
+
+func TestProgramsLinkToServedPages(t *testing.T) {
+	t.Parallel()
+	pages, checked := servedPages(t), map[string]bool{}
 	for name, text := range programs(t) {
 		if !strings.Contains(text, "/docs/") {
 			continue
@@ -55,7 +60,7 @@ func TestProgramsLinkToServedPages(t *testing.T) {
 			case unchecked: // a script or style of the site, or a page name that is computed
 			case page == "api" && anchor == "": // made from the OpenAPI document
 			case file == "":
-				t.Errorf("%s links to /docs/%s, which %s does not list", name, page, index)
+				t.Errorf("%s links to /docs/%s, which the tenants' index does not list", name, page)
 			case !resolves(t, file+"#"+anchor) && !hasRow(readFile(t, file), anchor, ""):
 				t.Errorf("%s links to /docs/%s#%s, but %s has no such heading or row", name, page, anchor, file)
 			}

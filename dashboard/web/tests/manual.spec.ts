@@ -65,6 +65,12 @@ test('every link, anchor and asset of the manual exists on the gateway', async (
   );
 });
 
+test('a link to a section of a moved page reaches that section', async ({ page }) => {
+  await page.goto('/docs/guides/sdks#shutdown');
+  await expect(page).toHaveURL('/docs/reference/sdks#shutdown');
+  await expect(page.locator(':target')).toContainText('Shutdown');
+});
+
 test('a reader chooses a language and a theme, copies an example and searches', async ({ visitor, server }) => {
   const { page, main, sidebar, dialog } = visitor;
   const requested: string[] = [];
