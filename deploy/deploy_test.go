@@ -243,11 +243,14 @@ func stopBudget(t *testing.T) time.Duration {
 	return d
 }
 
-// files yields the texts of this folder and of docs/operations, tests apart, by path.
+// files yields the texts of this folder and of the operators' pages, tests apart, by path.
 func files(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	for _, root := range []string{".", "../docs/operations"} {
+	for _, root := range []string{
+		".", "../docs/operations", "../docs/reference/upgrades",
+		"../docs/reference/clocks.md", "../docs/reference/degraded-states.md", "../docs/reference/reconcile.md",
+	} {
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 			switch {
 			case err != nil:

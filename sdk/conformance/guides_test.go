@@ -91,7 +91,11 @@ func guidePrograms(t *testing.T) (programs []program) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range paths {
+	reference, err := filepath.Glob("../../docs/reference/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range slices.Concat(paths, reference) {
 		page := strings.TrimSuffix(filepath.Base(path), ".md")
 		if slices.Contains(guidesWithOwnTests, page) {
 			continue

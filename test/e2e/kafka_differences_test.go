@@ -3,7 +3,7 @@
 package e2e
 
 // kafkaDifferences lists the differences from Apache Kafka that TestKafkaOracle allows, under the words with which
-// docs/guides/kafka.md explains them. Each is a regular expression for a line of differingFields.
+// docs/reference/kafka-protocol.md explains them. Each is a regular expression for a line of differingFields.
 var kafkaDifferences = map[string][]string{
 	"OAUTHBEARER": {`SASLHandshake .*: SupportedMechanisms is \[PLAIN OAUTHBEARER\], not \[PLAIN\]`},
 	"ACLs, quotas, share groups": { // so nobody may alter the cluster, or the settings of a group

@@ -61,14 +61,16 @@ func TestKafkaOracle(t *testing.T) {
 	checkKafkaDifferences(t, differences)
 }
 
-// checkKafkaDifferences requires that every difference is allowed, and that every allowed one occurs and is in the guide.
+// checkKafkaDifferences requires that every difference is allowed, and that every allowed one occurs and is in the manual.
 func checkKafkaDifferences(t *testing.T, differences map[string][]int16) {
 	guide, err := os.ReadFile("../../docs/guides/kafka.md")
 	noError(t, err)
+	reference, err := os.ReadFile("../../docs/reference/kafka-protocol.md")
+	noError(t, err)
 	unexplained := maps.Clone(differences)
 	for row, patterns := range kafkaDifferences {
-		if !strings.Contains(string(guide), row) {
-			t.Errorf("the guide does not mention %q", row)
+		if !strings.Contains(string(guide)+string(reference), row) {
+			t.Errorf("the manual does not mention %q", row)
 		}
 		for _, pattern := range patterns {
 			allowed, occurs := regexp.MustCompile("^(?:"+pattern+")$"), false

@@ -176,7 +176,7 @@ type stay struct {
 	minutes, messages, byteMinutes int64
 }
 
-// owedFor applies the rules of docs/guides/plans-and-billing.md to one cluster's stays, and returns minor units of the given size.
+// owedFor applies the rules of docs/reference/charges.md to one cluster's stays, and returns minor units of the given size.
 func owedFor(stays []*stay, monthMinutes, minorUnit int64) (total int64) {
 	charge := func(per, quantityUnit int64, terms func(*stay) (quantity, included, price int64)) {
 		atPrice, included := map[int64]int64{}, monthMinutes-1

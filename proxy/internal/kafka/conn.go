@@ -24,7 +24,7 @@ import (
 	"github.com/queengate/queengate/proxy/internal/capacity"
 )
 
-// Limits of a connection. docs/guides/kafka.md lists them.
+// Limits of a connection. docs/reference/kafka-protocol.md lists them.
 const (
 	loginTime       = 10 * time.Second
 	idleTime        = 10 * time.Minute // Kafka's connections.max.idle.ms
