@@ -23,6 +23,7 @@ var (
 // movedPages are cited by released migrations, which cannot be edited. CONTRIBUTING.md says where they went.
 var movedPages = []string{
 	"docs/design/credentials.md", "docs/design/encryption.md", "docs/design/leases.md", "docs/design/retention.md", "docs/guides/billing.md",
+	"docs/guides/findings.md",
 }
 
 func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
