@@ -53,7 +53,7 @@ function TimerQueues() {
       rowId={(q) => q.queue}
       rows={mapQuery(query, (list) => list.queues)}
       empty={
-        <Empty icon={AlarmClock} title="No pending timers" guide="/docs/guides/timers">
+        <Empty icon={AlarmClock} title="No pending timers" guide="/docs/guides/delayed-jobs#timers">
           A timer is listed until it fires or is cancelled.
         </Empty>
       }

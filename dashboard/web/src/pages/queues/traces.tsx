@@ -18,7 +18,7 @@ export const MessageLink = ({ partition, id }: { partition: string; id: string }
 );
 
 const NoTraces = () => (
-  <Empty icon={Route} title="No trace events" guide="/docs/guides/trace-events">
+  <Empty icon={Route} title="No trace events" guide="/docs/guides/job-tracing#record-trace-events">
     Consumers record them with <code>POST /api/v1/traces</code>, if the plan includes traces.
   </Empty>
 );
