@@ -22,7 +22,7 @@ func report(groups []group, s settings) string {
 	}
 	fmt.Fprintf(&b, "Payloads are %s of %d bytes. Compression ratio in storage: %.1f to 1 in a batch of 100, %.1f to 1 for a single message.\n\n",
 		kind, payloadBytes, compressionRatio(100), compressionRatio(1))
-	b.WriteString("Absolute figures move with the neighbours of a shared machine; the ratios, taken in one run, are what counts.\n")
+	b.WriteString("Each ratio compares cases of this run. Both rates and ratios change with the host, and ratios of latency most of all.\n")
 	for i := range groups {
 		if g := &groups[i]; len(g.results) > 0 {
 			fmt.Fprintf(&b, "\n## %s\n", g.name)
