@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/janitor"
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -335,4 +337,26 @@ func TestWhatCannotWorkOnAnUnorderedQueueIsRefused(t *testing.T) {
 	configure(409, "conflation", "latest", `"unordered":true`)
 	w.do("POST", "/streams/v1/queries", `{"name":"s","source_queue":"source","config_hash":"h"}`).want(t, 200)
 	configure(409, "streams", "source", `"unordered":true`)
+}
+
+// After an empty claim, a pop tries several partitions at once, in the order of their creation.
+func TestAPopPassesOverJobsThatAnotherBrokerHasFinished(t *testing.T) {
+	t.Parallel()
+	for _, query := range []string{"q?batch=9&partitions=4", "q?batch=9&partitions=4&autoAck=true"} {
+		pool := pgtest.Reused(t)
+		w := serveWith(t, pool, Deps{Store: store.New(pool), Mesh: noPeers{}}, nil)
+		other := serveWith(t, pool, Deps{Store: store.New(pool), Mesh: noPeers{}}, nil)
+		w.unordered()
+		for _, partition := range []string{"a", "b", "c"} {
+			w.pushNumbered(partition, 1)
+			w.ack("completed", wire.QueueModeGroup, w.job(""))
+		}
+		for _, partition := range []string{"a", "c", "b"} {
+			w.pushNumbered(partition, 2) // the first is a duplicate
+		}
+		for _, partition := range []string{"a", "b"} {
+			other.wantOnly(other.pop("q/partition/"+partition+"?autoAck=true"), partition+"1")
+		}
+		w.wantOnly(w.pop(query), "c1")
+	}
 }
