@@ -8,7 +8,7 @@ import (
 )
 
 // jobs is W12: two groups run the jobs of an unordered queue, with more workers than partitions. Half of the workers take
-// one job at a time, and the others several.
+// one job at a time. The others take several, and let one claim try both partitions.
 func jobs() Workload {
 	w := Workload{Name: "W12", Queues: []hist.Queue{{
 		Name: "w12", Workload: "W12", Partitions: partitions(2), LeaseMs: 2000, DedupMs: 3_600_000, RetryLimit: 1000,
@@ -28,7 +28,7 @@ func (w *Workload) runJobs(ctx context.Context, a *Actor, group string, batch in
 	q := &w.Queues[0]
 	var got hist.PopAnswer // kept between rounds if the ack brought the next batch
 	a.consume(ctx, q.Lease(), func(draining bool) bool {
-		args := hist.PopArgs{Queue: q.Name, Group: group, Batch: batch, Wait: true, TimeoutMs: wait(draining, 400), Subscription: "all"}
+		args := hist.PopArgs{Queue: q.Name, Group: group, Batch: batch, Partitions: min(batch, 2), Wait: true, TimeoutMs: wait(draining, 400), Subscription: "all"}
 		if len(got.Messages) == 0 {
 			var kind hist.Kind
 			if got, kind = a.Pop(ctx, a.anyone(), args); kind != hist.OK {
