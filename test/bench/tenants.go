@@ -21,7 +21,7 @@ func (w *world) manyTenants() group {
 	tenants, jobs := newTenantLoad(w, time.Minute), newTenantLoad(w, time.Minute)
 	jobs.unordered = true
 	delivery := func(s []sample) float64 { return ms(s[0].delivery50) / ms(s[1].delivery50) }
-	return group{
+	g := group{
 		name: "tenants", finish: servers.stop, ownProfile: []string{"tenants-1000", "tenants-1000-next", "tenants-jobs", "paced-ordered", "paced-jobs"},
 		cases: []kase{
 			{"tenants-1", "push of 1, pop and ack through the gateway over TLS, one tenant", freshFlow(w.gatewayTLS, one)},
@@ -39,17 +39,21 @@ func (w *world) manyTenants() group {
 		comparisons: []comparison{
 			{"median time to delivery, jobs / ordered queues", []string{"paced-jobs", "paced-ordered"}, delivery, 0, 0},
 			{"median time to delivery, 500 queues / RabbitMQ", []string{"paced-queues", "paced-rabbitmq"}, delivery, 0, 1.5},
-			{"paced-ordered: median time to delivery / the other program's", []string{"paced-ordered", "paced-ordered-against"}, delivery, 0, 0},
-			{"paced-jobs: median time to delivery / the other program's", []string{"paced-jobs", "paced-jobs-against"}, delivery, 0, 0},
-			{"paced-queues: median time to delivery / the other program's", []string{"paced-queues", "paced-queues-against"}, delivery, 0, 0},
 		},
 		ratios: []ratio{
 			{"1,000 tenants / one", "tenants-1000", "tenants-1", 0, 0.6},
 			{"1,000 tenants with jobs / with ordered queues", "tenants-jobs", "tenants-1000", 0, 0.85},
-			{"the same for the other program", "tenants-jobs-against", "tenants-1000-against", 0, 0},
 			{"1,000 tenants with the next batch / with pop and ack", "tenants-1000-next", "tenants-1000", 0, 0},
 			{"500 queues / RabbitMQ", "queues", "queues-rabbitmq", 0, 1.5},
 			{"500 queues with the next batch / RabbitMQ", "queues-next", "queues-rabbitmq", 0, 1.5},
 		},
 	}
+	if w.against != "" {
+		g.ratios = append(g.ratios, ratio{"the other program: jobs / ordered queues", "tenants-jobs-against", "tenants-1000-against", 0, 0})
+		for _, name := range []string{"paced-ordered", "paced-jobs", "paced-queues"} {
+			pair := []string{name, name + "-against"}
+			g.comparisons = append(g.comparisons, comparison{name + ": median time to delivery / the other program's", pair, delivery, 0, 0})
+		}
+	}
+	return g
 }
