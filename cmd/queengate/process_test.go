@@ -82,9 +82,11 @@ func TestThePartsServeApart(t *testing.T) {
 		"QUEENGATE_POSTGRES_DSN=" + dsn, "QUEENGATE_BROKER_CELL_KEYS=" + dir.Path("cell.pub"),
 		"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + dir.Path("keys", "cell.key"),
 	}
+	var errs strings.Builder
 	once := func(args ...string) string {
 		t.Helper()
-		var out, errs strings.Builder
+		var out strings.Builder
+		errs.Reset()
 		if status := app(t.Context(), args, environ, &out, &errs); status != 0 {
 			t.Fatalf("%s: got status %d, want 0\n%s", args[0], status, errs.String())
 		}
@@ -104,8 +106,14 @@ func TestThePartsServeApart(t *testing.T) {
 	if err := json.Unmarshal([]byte(once(bootstrap...)), &made); err != nil || len(made.Keys) == 0 {
 		t.Fatalf("bootstrap: got %+v, %v, want keys", made, err)
 	}
-	if again := once(bootstrap...); !strings.Contains(again, `"keys": []`) {
-		t.Errorf("a second bootstrap minted keys: %s", again)
+	if again := once(bootstrap...); !strings.Contains(again, `"keys": []`) || errs.Len() > 0 {
+		t.Errorf("a second bootstrap minted keys or warned: %s%s", again, &errs)
+	}
+	replaced := broker
+	broker = freeAddr(t)
+	once("bootstrap", "--tenant", "acme", "--cluster", "orders", "--cell", "local", "--base-url", "http://"+broker)
+	if want := "changed from http://" + replaced + " to http://" + broker; !strings.Contains(errs.String(), want) {
+		t.Errorf("a bootstrap with another address warned %q, want %q", &errs, want)
 	}
 	part(t, environ, "broker", "--broker", broker)
 	part(t, environ, "gateway", "--http", gateway, "--https", "off")

@@ -77,6 +77,7 @@ type Result struct {
 	CanLogin     bool      // the administrator has a password or an identity
 	Keys         []Key     // minted by this run, in the order asked for
 	Warning      string    // set if something was created and the cell is oversold
+	ReplacedURL  string    // the cell's earlier BaseURL, if this run has changed it
 }
 
 const (
@@ -130,7 +131,7 @@ func Bootstrap(ctx context.Context, pool *pgxpool.Pool, r Request) (Result, erro
 		if _, err := tx.Exec(ctx, "SELECT queengate.lock_changes(), queengate.act_as('system', 'bootstrap')"); err != nil {
 			return err
 		}
-		if err := ensureCell(ctx, tx, r.Cell, r.BaseURL); err != nil {
+		if err := ensureCell(ctx, tx, r.Cell, r.BaseURL, &result); err != nil {
 			return err
 		}
 		if err := ensureTenant(ctx, tx, &r, &result); err != nil {
@@ -152,7 +153,7 @@ func Bootstrap(ctx context.Context, pool *pgxpool.Pool, r Request) (Result, erro
 	return result, nil
 }
 
-func ensureCell(ctx context.Context, tx pgx.Tx, slug, baseURL string) error {
+func ensureCell(ctx context.Context, tx pgx.Tx, slug, baseURL string, result *Result) error {
 	var have string
 	err := tx.QueryRow(ctx, "SELECT base_url FROM queengate.cells WHERE slug = $1", slug).Scan(&have)
 	switch {
@@ -162,6 +163,7 @@ func ensureCell(ctx context.Context, tx pgx.Tx, slug, baseURL string) error {
 		}
 		_, err = tx.Exec(ctx, "SELECT queengate.create_cell($1, $2)", slug, baseURL)
 	case err == nil && baseURL != "" && baseURL != have:
+		result.ReplacedURL = have
 		_, err = tx.Exec(ctx, "SELECT queengate.set_cell($1, $2)", slug, baseURL)
 	}
 	if err != nil {
