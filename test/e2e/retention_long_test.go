@@ -42,7 +42,7 @@ func TestTheDocumentedProgramsRunForAQuarterOnTheFreePlan(t *testing.T) {
 		var orders, jobs []m
 		for customer := range (step + 1) * newcomers {
 			if customer >= step*newcomers || customer < 20 || customer%newcomers == step && step%2 == 0 { // new, regular, or back after a while
-				orders = append(orders, m{"queue": "orders", "partition": fmt.Sprint("customer-", customer), "payload": m{"total": 42}})
+				orders = append(orders, m{"queue": "web-orders", "partition": fmt.Sprint("customer-", customer), "payload": m{"total": 42}})
 			}
 		}
 		for range 20 {
@@ -132,7 +132,7 @@ func (q *quarter) work() {
 		}
 	}
 	testkit.Eventually(q.t, time.Minute, "every message to be handled", func() bool {
-		drain("orders", "consumerGroup=billing&subscriptionMode=all&batch=50&partitions=50", "billing")
+		drain("web-orders", "consumerGroup=billing&subscriptionMode=all&batch=50&partitions=50", "billing")
 		drain("thumbnails", "", nil)
 		return len(q.pending) == 0
 	})
