@@ -94,21 +94,22 @@ type slowJobs struct {
 	eight   atomic.Bool
 }
 
-func (s *slowJobs) delay(calls int) {
+// begin delays a statement, which counts as running until end is called.
+func (s *slowJobs) begin(calls int) (end func()) {
 	if s.running.Add(1) >= 8 {
 		s.eight.Store(true)
 	}
 	time.Sleep(time.Duration(calls) * 10 * time.Millisecond)
-	s.running.Add(-1)
+	return func() { s.running.Add(-1) }
 }
 
 func (s *slowJobs) ClaimBundle(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error) {
-	s.delay(len(claims))
+	defer s.begin(len(claims))()
 	return s.Store.ClaimBundle(ctx, claims)
 }
 
 func (s *slowJobs) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
-	s.delay(len(groups))
+	defer s.begin(len(groups))()
 	return s.Store.AckBundle(ctx, groups)
 }
 
@@ -120,26 +121,29 @@ func TestTheDefaultPoolRunsEightSlowStatementsOfJobQueuesAtOnce(t *testing.T) {
 	const queues, workers, jobs = 16, 4, 20 // workers per queue, and jobs per worker
 	for q := range queues {
 		w.do("POST", "/api/v1/configure", fmt.Sprintf(`{"queue":"q%d","options":{"unordered":true}}`, q)).want(t, 200)
-		w.push(`{"items":[` + strings.Repeat(fmt.Sprintf(`,{"queue":"q%d","payload":1}`, q), workers*jobs)[1:] + `]}`)
 	}
-	var wg sync.WaitGroup
-	var seen sync.Map
-	for i := range queues * workers {
-		wg.Go(func() {
-			for range jobs {
-				got := w.pop(fmt.Sprintf("q%d?batch=1&wait=true", i%queues)).Messages
-				if len(got) != 1 || !w.ack("completed", "", got...)[0].Success {
-					t.Errorf("worker %d could not complete %+v", i, got)
-					return
+	// A stall of the machine can spoil the governor's trial of lanes, and the next one follows after 30 seconds.
+	testkit.Eventually(t, 3*testkit.Patience, "eight statements run at once", func() bool {
+		for q := range queues {
+			w.push(`{"items":[` + strings.Repeat(fmt.Sprintf(`,{"queue":"q%d","payload":1}`, q), workers*jobs)[1:] + `]}`)
+		}
+		var wg sync.WaitGroup
+		var seen sync.Map
+		for i := range queues * workers {
+			wg.Go(func() {
+				for range jobs {
+					got := w.pop(fmt.Sprintf("q%d?batch=1&wait=true", i%queues)).Messages
+					if len(got) != 1 || !w.ack("completed", "", got...)[0].Success {
+						t.Errorf("worker %d could not complete %+v", i, got)
+						return
+					}
+					if _, repeated := seen.LoadOrStore(got[0].ID, true); repeated {
+						t.Errorf("job %s ran twice", got[0].ID)
+					}
 				}
-				if _, repeated := seen.LoadOrStore(got[0].ID, true); repeated {
-					t.Errorf("job %s ran twice", got[0].ID)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	if !db.eight.Load() {
-		t.Error("fewer than eight statements ran at once")
-	}
+			})
+		}
+		wg.Wait()
+		return db.eight.Load() || t.Failed()
+	})
 }
