@@ -17,7 +17,7 @@ import (
 // A deletion locks them in the opposite order, so the claim fails rather than wait for one. Locking the partition beforehand
 // would add a lookup to every claim. The subquery makes set_config run once, before the routine.
 var claimAfterAckCall = hotStatement("claim after ack", claimReadyCall.sql+`
-WHERE current_setting('synchronous_commit') <> 'off' AND (SELECT set_config('lock_timeout', '5ms', true)) IS NOT NULL`, true)
+AND current_setting('synchronous_commit') <> 'off' AND (SELECT set_config('lock_timeout', '5ms', true)) IS NOT NULL`, true)
 
 // ackAndClaim runs a statement that decides jobs, and the Next claims of their groups in the same commit. took reports that
 // a lease was granted. After errClaimFailed, the caller starts over without the claims.
@@ -35,7 +35,7 @@ func (s *Store) ackAndClaim(ctx context.Context, conn *pgx.Conn, b *ackBundle, j
 		return false, s.runLimited(ctx, conn, ack)
 	}
 	bundle := newClaimBundle(claims, pg.LifeOf(conn))
-	claim, ok := bundle.ready(false)
+	claim, ok := bundle.ready(false, s.claimDeadline())
 	if !ok {
 		return false, s.runLimited(ctx, conn, ack)
 	}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -94,4 +95,19 @@ func (s *Store) withClaimDeadline(ctx context.Context, conn *pgx.Conn, claim fun
 		return pg.Error(heartbeatOp, err)
 	}
 	return claim(h.ClaimDeadline())
+}
+
+// claimDeadline returns the argument of beforeDeadline.
+func (s *Store) claimDeadline() int64 {
+	if h := s.heartbeat.Load(); h != nil {
+		return h.ClaimDeadline()
+	}
+	return 0
+}
+
+// beforeDeadline is the SQL condition of a claim that has a general claim as its fallback. If the network delivers it after the
+// broker has given up, it takes nothing, because no worker would receive the lease. Unlike queen.check_claim_deadline it raises no
+// error, so a push or ack in the same transaction commits.
+func beforeDeadline(parameter int) string {
+	return fmt.Sprintf("(SELECT $%d::bigint = 0 OR clock_timestamp() <= to_timestamp($%[1]d / 1000::float8))", parameter)
 }

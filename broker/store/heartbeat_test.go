@@ -191,6 +191,62 @@ func TestAClaimSentBeforeAnOutageEndsNoLease(t *testing.T) {
 	})
 }
 
+// delayStatements makes the store's statements look as if they reached the database this long after its last heartbeat.
+func (w *world) delayStatements(delay time.Duration) {
+	h := newHeartbeat(true)
+	w.store.UseHeartbeat(h)
+	if err := h.Write(func(lease.HeartbeatCall) (lease.HeartbeatResult, error) {
+		return lease.HeartbeatResult{Written: new(w.now().Add(-delay))}, nil
+	}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// A late statement has usually lost its caller. If it has not, its push or ack counts, and the next pop gets the message.
+func TestALateStatementGrantsNoLease(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	conn := w.connect()
+	inPush := func(c *leaseCase, delay time.Duration) bool {
+		c.ack(c.group(c.lane, c.deliver(), known(0, wire.AckCompleted)))
+		s := c.segmentOf(c.lane, "late")
+		s.Claims = []Claim{c.request(c.unordered)}
+		c.delayStatements(delay)
+		return noError(c.store.PushBundle(c.ctx, []Segment{s}))[0].Claimed[0].Status == ClaimTook
+	}
+	for name, path := range map[string]struct {
+		unordered bool
+		leases    func(*leaseCase, time.Duration) bool
+	}{
+		"push":        {false, inPush},
+		"push of job": {true, inPush},
+		"ack": {false, func(c *leaseCase, delay time.Duration) bool {
+			g := c.group(c.lane, c.deliver(), known(0, wire.AckCompleted))
+			g.Next = new(c.request(false))
+			c.push(c.lane, 1)
+			c.delayStatements(delay)
+			return c.ack(g)[0].Claimed[0].Status == ClaimTook
+		}},
+		"claim": {false, func(c *leaseCase, delay time.Duration) bool {
+			c.delayStatements(delay)
+			return c.leases(false, c.viaClaimReady)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if !path.leases(newLeaseCase(t, *w, conn, path.unordered), 0) {
+				t.Error("a statement that was on time granted no lease")
+			}
+			late := newLeaseCase(t, *w, conn, path.unordered)
+			if path.leases(late, time.Minute) {
+				t.Fatal("a late statement granted a lease")
+			}
+			if got := late.pop(late.request(path.unordered))[0]; got.Status != ClaimTook || got.Through != got.LastOffset || got.Attempt != 1 {
+				t.Errorf("the next pop got %+v, want the first delivery of the last message", got)
+			}
+		})
+	}
+}
+
 func TestAClockJumpIsNoOutage(t *testing.T) {
 	t.Parallel()
 	forRunningJobs(t, "forward", func(t *testing.T, j runningJob) {

@@ -229,7 +229,7 @@ func (c *leaseCase) viaLeasePushed(b *claimBundle) error {
 	if _, err := c.conn.Exec(c.ctx, "UPDATE queen.log_partitions SET last_created_at = now() WHERE id = $1", c.lane.id); err != nil {
 		return err
 	}
-	e := leasePushed([]pushedClaim{{&b.claims[0], &Segment{PartitionID: c.lane.id, Count: 1}, &b.results[0][0]}}, b.life)
+	e := leasePushed([]pushedClaim{{&b.claims[0], &Segment{PartitionID: c.lane.id, Count: 1}, &b.results[0][0]}}, b.life, 0)
 	defer e.call.release()
 	return runOn(c.ctx, c.conn, e.hot, e.call, e.each)
 }

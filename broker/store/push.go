@@ -85,7 +85,7 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	}
 
 	answered := 0
-	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, routine, c, func(row [][]byte) {
+	claimed, err := s.pushAndClaim(ctx, conn.Conn(), segs, routine, c, func(row [][]byte) {
 		v := &verdicts[order[asInt4(row[0])-1]]
 		if v.read(row, life); len(v.Dups)+len(v.Fenced) <= 1 { // a segment has a row for each of these
 			answered++

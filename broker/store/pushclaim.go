@@ -16,10 +16,10 @@ import (
 )
 
 var leasePushedCall = hotStatement("lease pushed", `SELECT candidate, uid, name, after, through, until, created_at
-FROM queen.lease_pushed($1, $2, $3, $6, $4, $5, $7)`, true)
+FROM queen.lease_pushed($1, $2, $3, $6, $4, $5, $7) WHERE `+beforeDeadline(8), true)
 
 var leasePushedJobsCall = hotStatement("lease pushed jobs", `SELECT candidate, uid, name, job - 1, job, until, created_at, max_batch, next_due
-FROM queen.lease_pushed_jobs($1, $2, $3, $4, $5)`, true)
+FROM queen.lease_pushed_jobs($1, $2, $3, $4, $5) WHERE `+beforeDeadline(6), true)
 
 // errClaimFailed reports that a push or an ack was rolled back only because of the claims in its transaction.
 var errClaimFailed = errors.New("a claim in a shared transaction failed")
@@ -32,7 +32,7 @@ type pushedClaim struct {
 }
 
 // pushAndClaim runs the push in c and the claims of segs in one commit, and returns a result per claim.
-func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, push *hot, c *call, each func([][]byte)) ([][]Claimed, error) {
+func (s *Store) pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, push *hot, c *call, each func([][]byte)) ([][]Claimed, error) {
 	var all []Claim
 	var of []*Segment
 	for i := range segs {
@@ -59,7 +59,7 @@ func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, push *hot
 	steps := append(make([]execution, 0, 3), execution{push, c, each})
 	for _, claims := range [][]pushedClaim{ordered, jobs} {
 		if claims != nil {
-			lease := leasePushed(claims, b.life)
+			lease := leasePushed(claims, b.life, s.claimDeadline())
 			defer lease.call.release()
 			steps = append(steps, lease)
 		}
@@ -72,7 +72,7 @@ func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, push *hot
 }
 
 // leasePushed builds the statement that leases the pushed messages, for claims on one kind of queue. The caller releases its call.
-func leasePushed(claims []pushedClaim, life pg.Life) execution {
+func leasePushed(claims []pushedClaim, life pg.Life, deadline int64) execution {
 	c, n := newCall(), len(claims)
 	c.texts(n, func(i int) string { return claims[i].Group })
 	c.uuids(n, func(i int) uuid.UUID { return claims[i].Worker })
@@ -85,6 +85,7 @@ func leasePushed(claims []pushedClaim, life pg.Life) execution {
 		c.int8s(n, func(i int) int64 { return int64(max(claims[i].Budget, 1)) })
 		c.int4s(n, func(i int) int32 { return int32(claims[i].segment.Count) })
 	}
+	c.int8(deadline)
 	return execution{routine, c, func(r [][]byte) {
 		claim, after := &claims[asInt8(r[0])-1], asInt8(r[3])
 		last := after + int64(claim.segment.Count)

@@ -15,7 +15,7 @@ import (
 
 var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
   base_offset, end_offset, created_at, blob
-FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`, true)
+FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) WHERE `+beforeDeadline(12), true)
 
 // Columns of queen.claim_ready.
 const (
@@ -35,7 +35,7 @@ const (
 
 // claimReady takes the readyCandidates of each pop. Pops that got nothing stay as they were.
 func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
-	e, ok := b.ready(s.leaseAsync)
+	e, ok := b.ready(s.leaseAsync, s.claimDeadline())
 	if !ok {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 }
 
 // ready builds the statement of claimReady, if any pop qualifies. The caller releases its call.
-func (b *claimBundle) ready(async bool) (execution, bool) {
+func (b *claimBundle) ready(async bool, deadline int64) (execution, bool) {
 	slots := make([]slot, 0, len(b.claims))
 	for i := range b.claims {
 		for j := range b.readyCandidates(i) {
@@ -73,6 +73,7 @@ func (b *claimBundle) ready(async bool) (execution, bool) {
 	})
 	c.int4s(n, func(i int) int32 { return int32(slots[i].claim) })
 	c.optionalUUIDs(n, func(i int) uuid.UUID { return pop(i).gate(slots[i].candidate).QueueUID })
+	c.int8(deadline)
 	return execution{claimReadyCall, c, func(r [][]byte) {
 		at := slots[asInt8(r[readyCandidate])-1]
 		out := &b.results[at.claim][at.candidate]
