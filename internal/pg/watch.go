@@ -168,10 +168,11 @@ type trackedConn struct {
 	fence *fence
 	since atomic.Int64 // start of the current read, or 0; pgx reads only while it awaits a response
 
-	mu          sync.Mutex // guards below
-	established bool       // the session is established
-	closed      bool       // cut was called
-	cancel      net.Conn   // carries pgx's cancel request, if any
+	established *atomic.Pointer[trackedConn] // shared by the connections to all hosts that were tried for the session
+
+	mu     sync.Mutex // guards below
+	closed bool       // cut was called
+	cancel net.Conn   // carries pgx's cancel request, if any
 }
 
 // epoch is what stamps count from.
@@ -219,8 +220,10 @@ var errCut = errors.New("the session was cut: nobody is asked to cancel its stat
 // trackConns makes the session that c opens use a trackedConn.
 func (f *fence) trackConns(c *pgconn.Config) {
 	dial := c.DialFunc
-	var l *trackedConn // of the host tried last
+	var established atomic.Pointer[trackedConn]
+	// Dials can overlap: pgx sends a cancel request to a host that has failed while it tries the next one.
 	c.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		l := established.Load()
 		if l != nil && l.wasCut() {
 			return nil, errCut
 		}
@@ -228,11 +231,11 @@ func (f *fence) trackConns(c *pgconn.Config) {
 		if err != nil {
 			return nil, err
 		}
-		if l != nil && l.adoptCancelConn(conn) {
+		if l != nil {
+			l.adoptCancelConn(conn)
 			return conn, nil
 		}
-		l = &trackedConn{Conn: conn, io: rawio.New(conn), fence: f}
-		return l, nil
+		return &trackedConn{Conn: conn, io: rawio.New(conn), fence: f, established: &established}, nil
 	}
 }
 
@@ -242,23 +245,17 @@ func (l *trackedConn) wasCut() bool {
 	return l.closed
 }
 
-// adoptCancelConn reports whether conn is for a cancel request, as any connection is that is dialed after the session is
-// established. cut closes it too.
-func (l *trackedConn) adoptCancelConn(conn net.Conn) bool {
+// adoptCancelConn makes cut close conn too. Any connection that is dialed after the session is established is for a cancel request.
+func (l *trackedConn) adoptCancelConn(conn net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		_ = conn.Close() // cut while it was dialled
 	}
 	l.cancel = conn
-	return l.established
 }
 
-func (l *trackedConn) markEstablished() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.established = true
-}
+func (l *trackedConn) markEstablished() { l.established.Store(l) }
 
 // silence returns how long the server has sent nothing while a response was due: since asked, or since the oldest pending
 // statement.
