@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
@@ -95,6 +96,24 @@ func TestKafkaClients(t *testing.T) {
 	}
 	noError(t, stopConsumer.Close())
 	tools.administer(console.offsetAt("t", -1))
+}
+
+// kafkajs resets its position by committing a negative offset.
+func TestKafkaJSResumesBehindDeletedRecords(t *testing.T) {
+	t.Parallel()
+	p := startTwoCells(t).newKafkaPipe(t, "kafkajs")
+	p.create("t", 1)
+	p.fill("t", 0, 3)
+	p.wantCode("commit", p.commit("g", "", -1, "t", 1), nil)
+	deleted := kafkaCall[*kmsg.DeleteRecordsResponse](p.connect(p.c.full), &kmsg.DeleteRecordsRequest{Version: 2, Topics: []kmsg.DeleteRecordsRequestTopic{
+		{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 3}}},
+	}}).Topics[0].Partitions[0]
+	if deleted.LowWatermark != 3 || p.committed("g") != 1 {
+		t.Fatalf("deleted %+v, and the group is at %d", deleted, p.committed("g"))
+	}
+	p.input = p.start(kafkaClients(t)[p.name])
+	kafkaPipes{p}.write(5)
+	p.wait(t, "the new records", func() bool { return p.missing() == nil && p.committed("g") == 8 })
 }
 
 // kafkaClients returns the command line of each client's program. With REPORT in its environment, a program logs the result of

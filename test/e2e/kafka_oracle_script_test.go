@@ -318,6 +318,8 @@ func (r *oracleRun) offsets() {
 	r.fetchOffsets("unknown topic", "h", "unknown", 0)
 	r.fetchOffsets("unknown group", "unknown", "t", 0)
 	r.describeGroup("without members", "h")
+	r.commit("negative", "h", "", -1, "t", 0, -2)
+	r.commit("after a negative one", "h", "", -1, "t", 0, 3)
 	r.commit("beyond the end", "h", "", -1, "t", 0, 99)
 
 	r.deleteOffset("unknown group", "unknown", "t", 0)

@@ -5,6 +5,7 @@ package e2e
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"net/http"
 	"reflect"
 	"strings"
@@ -130,6 +131,21 @@ func kafkaOffsets(k *kafkaCluster) {
 	}
 	if first := k.poll(k.dial(k.c.consume, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t")), 1)[0]; first.Offset != 2 {
 		k.Errorf("the group resumes at %d", first.Offset)
+	}
+	for _, negative := range []int64{-1, -2, math.MinInt64} {
+		k.wantCode("commit", k.commit("reset", "", -1, "t", 4), nil)
+		if k.wantCode("reset by a former member", k.commit("reset", "gone", 1, "t", negative), kerr.UnknownMemberID); k.committed("reset") != 4 {
+			k.Error("a former member has removed the offset")
+		}
+		for range 2 {
+			k.wantCode("reset", k.commit("reset", "", -1, "t", negative), nil)
+			if left := kafkaCall[*kmsg.OffsetFetchResponse](k.connect(k.c.full), &kmsg.OffsetFetchRequest{Version: 7, Group: "reset"}); len(left.Topics) > 0 {
+				k.Errorf("after a commit of %d, the group has the offsets %+v", negative, left.Topics)
+			}
+		}
+	}
+	if listed := k.c.call(k, "GET", "/api/v1/consumer-groups", nil).body; !bytes.Contains(listed, []byte(`"totalLag":5`)) {
+		k.Errorf("the group without an offset does not hold all 5 records: %s", listed)
 	}
 	outOfRange := k.dial(k.c.consume, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"t": {0: kgo.NoResetOffset().At(9)}}), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 	k.wantErr("fetch beyond the end", outOfRange.PollFetches(k.ctx).Err(), kerr.OffsetOutOfRange)

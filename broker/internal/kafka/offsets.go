@@ -78,13 +78,11 @@ func (api *API) commit(c *call, req *kmsg.OffsetCommitRequest) (kmsg.Response, e
 				out.ErrorCode = kerr.UnknownTopicOrPartition.Code
 			case len(orEmpty(p.Metadata)) > maxCommitMetadata:
 				out.ErrorCode = kerr.OffsetMetadataTooLarge.Code
-			case p.Offset < 0:
-				out.ErrorCode = kerr.OffsetOutOfRange.Code
 			case seen[pair]:
 				out.ErrorCode = kerr.InvalidRequest.Code
 			default:
 				seen[pair], pairs, outs = true, append(pairs, pair), append(outs, out)
-				commit.Offsets, commit.Metadata = append(commit.Offsets, p.Offset), append(commit.Metadata, []byte(orEmpty(p.Metadata)))
+				commit.Offsets, commit.Metadata = append(commit.Offsets, max(p.Offset, -1)), append(commit.Metadata, []byte(orEmpty(p.Metadata)))
 				commit.Epochs = append(commit.Epochs, p.LeaderEpoch)
 			}
 		}

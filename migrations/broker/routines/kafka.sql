@@ -113,6 +113,8 @@ END $$;
 -- which would create cursors where clients expect none. An offset beyond the end of its partition is skipped, and is false in
 -- in_range. rewound lists the queues in which a cursor went back or lost its lease.
 --
+-- A negative offset deletes the cursor, so that the client applies its reset policy. The group remains a reader of the topic.
+--
 -- It is refused if existing is set (see check_group_limit) or code, a Kafka error code, is not 0. Only a retriable code can
 -- leave some offsets stored. Only a commit that adds to the tenant's metadata pays for adding that up.
 -- Locks: the tenant's row if a cursor is new or the metadata grows; the group's, shared, so that the generation cannot end; the cursors, ascending.
@@ -203,7 +205,8 @@ BEGIN
     END IF;
     WITH moved AS (
         UPDATE queen.log_consumers k SET
-            committed = w.next - 1, kafka_metadata = nullif(w.metadata, ''), total_consumed = k.total_consumed + greatest(w.next - 1 - k.committed, 0),
+            committed = greatest(w.next, 0) - 1, kafka_metadata = nullif(w.metadata, ''),
+            total_consumed = k.total_consumed + greatest(w.next - 1 - k.committed, 0),
             batch_end = NULL, worker_id = NULL, lease_expires_at = NULL, lease_acquired_at = NULL, lease_conflated = false,
             batch_retry_count = 0, attempt_offset = NULL, retry_at = NULL, delivered_to = NULL, earlier_deliveries = NULL,
             handed_to = NULL, unfinished = NULL, leases = NULL, next_expiry = NULL, next_retry = NULL,
@@ -215,6 +218,10 @@ BEGIN
          WHERE k.partition_id = w.id AND k.consumer_group = p_group
         RETURNING w.id, w.rewinds)
     SELECT count(*), array_agg(m.id) FILTER (WHERE m.rewinds) INTO v_count, v_moved FROM moved m;
+    IF 0 > ANY (p_offsets) THEN
+        DELETE FROM queen.log_consumers k USING unnest(v_ids, p_offsets) AS w (id, next)
+         WHERE w.next < 0 AND k.partition_id = w.id AND k.consumer_group = p_group;
+    END IF;
     PERFORM queen.record_group_use(array_agg(p_tenant), array_agg(p_group), array_agg(p.queue_id))
        FROM queen.log_partitions p WHERE p.id = ANY (v_ids);
     IF v_count < cardinality(array_remove(v_ids, NULL)) THEN
