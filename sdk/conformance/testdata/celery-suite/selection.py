@@ -1,10 +1,13 @@
-"""A pytest plugin that leaves out the tests in exclusions.toml, and fails a run in which too few tests pass."""
+"""A pytest plugin that leaves out the tests in exclusions.toml, avoids a race in two others, and fails a run in which too few tests pass."""
 
 import os
+import time
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from celery.signals import task_received
 
 EXCLUSIONS = tomllib.loads(Path(__file__).with_name("exclusions.toml").read_text())
 EXCLUDED_FILES = EXCLUSIONS.pop("files")
@@ -40,6 +43,18 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             config.hook.pytest_deselected(items=[tests.pop(name)])
     # These run last, because they create workers in this process, after which Celery refuses to wait for a result.
     items[:] = sorted(tests.values(), key=lambda item: item.name.startswith("test_django_fixup"))
+
+
+@pytest.fixture(autouse=True)
+def receive_after_delay_returns(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Two tests clear a flag after delay() returns, but a waiting worker can receive the task and set the flag before that."""
+    def pause(**_: object) -> None:
+        time.sleep(0.5)
+
+    if request.node.name.startswith("test_replaced_task_nesting_level_"):
+        task_received.connect(pause)
+    yield
+    task_received.disconnect(pause)
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
