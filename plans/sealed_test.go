@@ -65,7 +65,7 @@ func TestInvalidFileIsRefused(t *testing.T) {
 		"a bit of the rows is another":        {flipped(len(sealed) / 2), nil, errForeignSeal, ""},
 		"a bit of the tag is another":         {flipped(len(sealed) - 1), nil, errForeignSeal, ""},
 		"no file of ours":                     {[]byte(strings.Repeat("x", 500)), nil, errNotSealed, ""},
-		"older than the limit":                {resealed(func(d *document) { d.Synced = d.Synced.Add(-25 * time.Hour) }), nil, nil, "25h0m"},
+		"older than the limit":                {resealed(func(d *document) { d.Synced = d.Synced.Add(-25 * time.Hour) }), nil, nil, "it is 25h"},
 		"from the future":                     {resealed(func(d *document) { d.Synced = d.Synced.Add(time.Hour) }), nil, errFuture, ""},
 		"a table is missing":                  {resealed(func(d *document) { delete(d.Rows, sqlRevoked) }), nil, errOtherVersion, ""},
 		"a row has a column less":             {resealed(func(d *document) { d.Rows[sqlOperators] = map[string][]byte{"x": {0}} }), nil, errOtherVersion, ""},
