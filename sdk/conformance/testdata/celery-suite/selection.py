@@ -1,4 +1,4 @@
-"""A pytest plugin that leaves out the tests in exclusions.toml, avoids a race in two others, and fails a run in which too few tests pass."""
+"""A pytest plugin that leaves out the tests in exclusions.toml, avoids a race in two others, and checks that enough pass."""
 
 import os
 import time
