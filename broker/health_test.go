@@ -1,13 +1,16 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
@@ -101,4 +104,35 @@ func TestARefusedLoginIsAnOutageThatOnlyOperatorsCanName(t *testing.T) {
 			t.Errorf("got %d %s, want an outage without details", a.status, text)
 		}
 	}
+}
+
+// A batch from the spool ends with its slowest write. Its other writes may have succeeded long before the outage.
+func TestDrainedMessagesDoNotHideAnOutage(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t, migrations.Broker)
+	db := &observedStore{Store: store.New(pool)}
+	var down atomic.Bool
+	ping := func(context.Context) error {
+		if down.Load() {
+			return context.DeadlineExceeded
+		}
+		return nil
+	}
+	w := serveWith(t, pool, Deps{Store: db, Mesh: noPeers{}, Ping: ping, Spool: openSpool(t, spool.Config{Dir: t.TempDir()})}, nil)
+	duringDrain := func() error {
+		down.Store(true)
+		_ = w.b.dbHealth.Check(0)
+		return nil
+	}
+	db.beforePush.Store(new(func() error {
+		db.beforePush.Store(&duringDrain)
+		return &wire.Error{Code: wire.DatabaseUnavailable}
+	}))
+	w.buffered(items(item("q", "p", "1")))
+	w.drained()
+	w.do("GET", "/health", "").want(t, 503)
+	w.do("GET", "/readyz", "").want(t, 503)
+
+	down.Store(false)
+	testkit.Eventually(t, testkit.Patience, "recovery", func() bool { return w.do("GET", "/health", "").status == 200 })
 }

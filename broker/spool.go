@@ -83,8 +83,6 @@ func (b *Broker) storeSpooled(runs []spooling.Run) {
 		for _, v := range r.Results {
 			if v.Missing {
 				b.names.Forget(r.Partition.Tenant, r.Partition.Queue)
-			} else if v.Err == nil {
-				b.dbHealth.RecordSuccess()
 			}
 		}
 	}
