@@ -128,3 +128,31 @@ func TestManyNamesOverAShadowLimitStillPayTheRate(t *testing.T) {
 	heard(a)
 	_ = refused(t, b, c, pop(), start, wire.RateLimited, plans.LimitRequests)
 }
+
+// The gateway cannot tell Redis that the push has ended. Redis cannot tell that from a push in flight, which must keep its name.
+func TestAListingFreesANameThatATimeoutLeftReserved(t *testing.T) {
+	t.Parallel()
+	for limit, pairs := range map[string][2]Pair{
+		plans.LimitQueues:     {{"lost", ""}, {"new", ""}},
+		plans.LimitPartitions: {{"q", "lost"}, {"q", "new"}},
+	} {
+		t.Run(limit, func(t *testing.T) {
+			w, names, now := newFleetWorld(t, redistest.Options(t), true), new(fakeSeeder), start
+			names.set(Pair{"q", "p"})
+			a, b := w.gate(names), w.gate(names, WithClock(func() time.Time { return now }))
+			c := clusterWith(counted(2, 2))
+			seedAll(t, c, a, b)
+			held := admit(t, a, c, push(1, pairs[0]), now)
+			timeOut(a)
+			a.Refund(held, now)
+			for range 2 { // the first listing is too early to free the name
+				now = now.Add(1500 * time.Millisecond)
+				_ = refused(t, b, c, push(1, pairs[1]), now, wire.QuotaExceeded, limit)
+				if !b.Recount(t.Context(), c) {
+					t.Fatal("the names were not listed")
+				}
+			}
+			admit(t, b, c, push(1, pairs[1]), now)
+		})
+	}
+}

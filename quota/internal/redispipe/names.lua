@@ -8,7 +8,7 @@
 -- confirm  marks names as existing, after the broker has stored a push
 -- release  ends one request's reservation of them, because its push stored nothing
 -- listed   marks names as existing, because the listing found them
--- prune    removes the partitions of these queues that the listing did not find
+-- prune    removes the partitions of these queues that the listing did not find, unless they were reserved just before it
 -- finish   does the same for the queues; it returns 1 after the time while there are more
 -- delete   removes the queues and their partitions, except for reserved names
 
@@ -22,8 +22,13 @@ local TTL = 86400000
 local function digits(n) return string.format('%.0f', n) end
 local partitions_prefix = KEYS[2] .. ':'
 
+-- A reservation outlives its request if a call to Redis timed out or its gateway died. A listing therefore ends those that are over
+-- two seconds old. If the push was only slow, the broker still enforces the count. RESERVATION_TTL is that of decide/common.lua.
+local RESERVATION_TTL, RESERVATION_GRACE = 60e6, 2e6
+local unlisted_from, unlisted_to = '(' .. digits(-listing_start), digits(listing_start - RESERVATION_GRACE + RESERVATION_TTL)
+
 if op == 'finish' then
-  local unlisted = redis.call('ZRANGEBYSCORE', KEYS[2], '(' .. digits(-listing_start), '0', 'LIMIT', 0, 256)
+  local unlisted = redis.call('ZRANGEBYSCORE', KEYS[2], unlisted_from, unlisted_to, 'LIMIT', 0, 256)
   for _, queue in ipairs(unlisted) do
     redis.call('ZREM', KEYS[2], queue)
     redis.call('UNLINK', partitions_prefix .. queue)
@@ -53,7 +58,7 @@ for q = 1, tonumber(ARGV[4]) do
     generation = redis.call('HINCRBY', KEYS[1], 'generation', 1)
     if redis.call('PTTL', KEYS[1]) < 0 then redis.call('PEXPIRE', KEYS[1], TTL / 2) end
   elseif op == 'prune' then
-    redis.call('ZREMRANGEBYSCORE', key, '(' .. digits(-listing_start), '0')
+    redis.call('ZREMRANGEBYSCORE', key, unlisted_from, unlisted_to)
   elseif op == 'release' then
     for i = position + 1, position + 1 + count do
       local from, name = key, ARGV[i]

@@ -35,7 +35,7 @@ const (
 	// told is how long a name may count after it is gone, and givenBack after the request has ended that would have made it.
 	told, givenBack = 2 * time.Second, 250 * time.Millisecond
 	// reserved is how long a name counts that nobody knows to have been made: its gateway may be dead.
-	reserved = 65 * time.Second
+	reserved = 5 * time.Second
 	// filled is for how long clients try to go to the caps, at most.
 	filled = 6 * time.Second
 )
@@ -66,7 +66,7 @@ func (j *judge) room(c *hist.Cluster) {
 		for _, b := range asks {
 			keeps := b.ret + int64(givenBack)
 			if b.kind == hist.Info {
-				keeps = b.inv + int64(reserved)
+				keeps = min(b.ret, a.ret) + int64(reserved)
 			}
 			if b != a && (b.Does == hist.DoesPush || b.Does == hist.DoesConfigure) && b.inv < a.ret && keeps > a.inv {
 				there++

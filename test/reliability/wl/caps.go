@@ -138,13 +138,12 @@ func (a *Actor) pushBytes(ctx context.Context, t *lab.Tenant, queue string) {
 // known is how long a gateway may know of a queue that is gone.
 const known = 5 * time.Second
 
-// fill goes to both caps when the load is over. Where a gateway was killed, what it had reserved keeps its places for a
-// minute, and a cap that is not reached says nothing.
+// fill goes to both caps when the load is over.
 func (a *Actor) fill(ctx context.Context, t *lab.Tenant) {
-	until, made := time.Now().Add(known), 0
+	until := time.Now().Add(known)
 	a.sweep(ctx, t, 0)
 	for time.Now().Before(until) && a.rest(ctx, 500*time.Millisecond) {
-		made = 0
+		made := 0
 		for i := range 8 {
 			v := a.ask(ctx, a.gateway(t, ""), hist.AskArgs{Cluster: t.Name, Does: hist.DoesPush, Messages: 1}, pushes(fmt.Sprintf("q%d", i), "p0", 1, 10), 0)
 			if v.kind == hist.OK {
@@ -159,10 +158,6 @@ func (a *Actor) fill(ctx context.Context, t *lab.Tenant) {
 		if made == 5 { // of 8 names
 			break
 		}
-	}
-	if made < 5 && a.stage.Fleet.GatewaysDied() {
-		a.remark("a gateway was killed that had reserved names")
-		return
 	}
 	if err := a.stage.Fleet.Full(ctx, t); err != nil {
 		a.remark("what %s holds could not be counted: %v", t.Name, err)
