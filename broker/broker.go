@@ -111,6 +111,7 @@ type Broker struct {
 	batchers batchers
 	spool    *spooling.Spool
 	park     *park.Registry
+	orphans  *lease.Orphans
 	scopes   *scopes
 	payloads *payload.Cipher
 
@@ -163,6 +164,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.initScheduling()
 	b.batchers.provisions = batch.NewProvisioner(b.provision)
 	b.park = park.New(b.cfg.MaxParked)
+	b.orphans = &lease.Orphans{Find: b.findOrphans, Release: b.releaseOrphan}
 	b.scopes = newScopes()
 	b.hints = hint.NewSender(deps.Mesh)
 	b.payloads = payload.NewCipher(b.cfg.Encryption, deps.Registry)
@@ -244,6 +246,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	if db := b.features.extensions; db != nil {
 		heartbeats := db.UseHeartbeat(b.heartbeat)
 		start("heartbeat", cellWide(heartbeats))
+		start("orphaned leases", cellWide(b.orphans.Run))
 	}
 	start("sweep", b.runSweep)
 	start("copy guard", cellWide(b.copies.Run))

@@ -25,6 +25,7 @@ type handoff struct {
 
 	done   chan struct{}  // closed when the push has ended
 	result *store.Claimed // nil if nothing was leased
+	err    error          // of the push
 }
 
 // handoffPusher adds the claims of detached polls to each group commit of pushes.
@@ -34,15 +35,16 @@ type handoffPusher struct {
 }
 
 // PushBundle implements fuse.Pusher.
-func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error) {
+func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) (verdicts []store.PushVerdict, err error) {
 	defer h.b.overload.stored(segs, time.Now())
 	handoffs := h.b.addClaims(segs)
 	defer func() {
 		for _, o := range handoffs {
+			o.err = err
 			close(o.done)
 		}
 	}()
-	verdicts, err := h.Pusher.PushBundle(ctx, segs)
+	verdicts, err = h.Pusher.PushBundle(ctx, segs)
 	if err != nil || len(verdicts) != len(segs) {
 		return verdicts, err
 	}
@@ -133,6 +135,7 @@ func (p *popCall) awaitHandoff() *claimed {
 	p.claim.handoff = nil
 	<-o.done
 	if o.result == nil {
+		p.abandonClaim(&o.claim, o.err)
 		p.x.ReleaseResponse()
 		return nil
 	}

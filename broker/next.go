@@ -175,8 +175,9 @@ func (n *nextPop) releasedPartitions(groups []store.AckGroup) (ids []int64, base
 	return ids, base
 }
 
-// leaveCommit collects the verdicts of the claim that joinCommit attached. verdicts is nil if the claim did not run.
-func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed) {
+// leaveCommit collects the verdicts of the claim that joinCommit attached. verdicts is nil if the claim did not run, or
+// if its commit failed with err.
+func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed, err error) {
 	if n == nil || n.shared == nil {
 		return
 	}
@@ -189,6 +190,7 @@ func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed)
 		}
 	}
 	if len(took) == 0 {
+		n.abandonClaim(c, err)
 		n.waiter.Report(nil) // puts the reserved partitions back
 		n.x.ReleaseResponse()
 		return

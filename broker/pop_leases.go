@@ -128,6 +128,7 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 	verdicts, failures := make([]store.Claimed, n), 0
 	for i, call := range s.commit(claims) {
 		if call.Err != nil {
+			p.abandonClaim(&claims[i], call.Err)
 			verdicts[i].Status, err, failures = store.ClaimSkipped, call.Err, failures+1
 		} else {
 			verdicts[i] = call.Out[0]

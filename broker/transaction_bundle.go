@@ -93,7 +93,7 @@ func (t *transactionCall) runBundled() (committed bool, err error) {
 		if n := len(t.verdict.Acks); n > 0 {
 			claimed = t.verdict.Acks[n-1].Claimed
 		}
-		t.next.leaveCommit(t.leased, claimed)
+		t.next.leaveCommit(t.leased, claimed, call.Err)
 		if call.Err != nil || call.Out != bundleBusy {
 			return call.Out == bundleCommitted, call.Err
 		}

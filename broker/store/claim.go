@@ -69,7 +69,7 @@ const claimRounds = 4
 // Under a lease nothing but the lease changes: expiry redelivers from the cursor and charges nothing. Under AutoAck
 // the cursor moves in the same commit, except on partitions that may hold encrypted messages: the caller gets a lease
 // there, to be acknowledged once they are opened. Times are the database's. Never waits for a lock or for messages. The blobs
-// are the caller's. If a later round is rolled back, its pops are ClaimSkipped. An error with an unknown outcome may leave leases behind; they expire.
+// are the caller's. If a later round is rolled back, its pops are ClaimSkipped. An error with an unknown outcome may leave leases behind.
 //
 // A pop whose first candidate is Unordered takes one span of one partition instead, and may wait briefly for its cursor.
 //

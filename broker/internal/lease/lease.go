@@ -1,4 +1,5 @@
-// Package lease holds the types with which the broker and its store extend leases, in shared commits and after an outage.
+// Package lease holds the types with which the broker and its store extend leases, in shared commits and after an outage, and
+// release those that no client has received.
 package lease
 
 import (
