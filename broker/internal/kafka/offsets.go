@@ -82,6 +82,7 @@ func (api *API) commit(c *call, req *kmsg.OffsetCommitRequest) (kmsg.Response, e
 				out.ErrorCode = kerr.InvalidRequest.Code
 			default:
 				seen[pair], pairs, outs = true, append(pairs, pair), append(outs, out)
+				// Every negative offset means a reset, and the smallest would overflow in SQL.
 				commit.Offsets, commit.Metadata = append(commit.Offsets, max(p.Offset, -1)), append(commit.Metadata, []byte(orEmpty(p.Metadata)))
 				commit.Epochs = append(commit.Epochs, p.LeaderEpoch)
 			}
