@@ -55,6 +55,7 @@ var sharedDatabaseWork = map[string]string{
 	"cellWide(b.runFeed)":                 "one statement at a time; scans for a tenant take its turn",
 	"cellWide(b.copies.Run)":              "one row every 15 seconds",
 	"cellWide(heartbeats)":                "one row every two seconds",
+	"cellWide(b.orphans.Run)":             "one bounded lookup a second after failed claims; releases join the shared commits of acks",
 	"cellWide(b.kv.Run)":                  "finds tenants with expired keys; each sweep takes its tenant's turn",
 	"cellWide(b.deadLetters.RunRedrives)": "claims redrives; each one takes its tenant's turns",
 	"cellWide(b.timers.Run)":              "one bounded statement at a time for all tenants",
