@@ -136,3 +136,24 @@ func TestDrainedMessagesDoNotHideAnOutage(t *testing.T) {
 	down.Store(false)
 	testkit.Eventually(t, testkit.Patience, "recovery", func() bool { return w.do("GET", "/health", "").status == 200 })
 }
+
+// A completion and a failure take one commit each, and the outage begins between them.
+func TestAnOutageDoesNotDenyAnAckThatHasCommitted(t *testing.T) {
+	t.Parallel()
+	w, _ := observe(t)
+	var acks []string
+	for _, status := range []string{"completed", "failed"} {
+		w.push(items(item("q", status, status)))
+		m := w.job("")
+		acks = append(acks, fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q,"status":%[1]q}`, status, m.PartitionID, m.LeaseID))
+	}
+	if _, err := w.pool.Exec(t.Context(), `
+		CREATE FUNCTION public.outage() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE read_only_sql_transaction; END';
+		CREATE TRIGGER outage BEFORE UPDATE ON queen.log_consumers FOR EACH ROW WHEN (NEW.batch_retry_count > 0) EXECUTE FUNCTION public.outage()`); err != nil {
+		t.Fatal(err)
+	}
+	a := w.do("POST", "/api/v1/ack/batch", `{"acknowledgments":[`+strings.Join(acks, ",")+`]}`).want(t, 200)
+	if got := decode[[]struct{ Success bool }](t, a); !got[0].Success || got[1].Success || !strings.Contains(a.body, `"outcome":"none"`) {
+		t.Errorf("got %s, want a confirmed completion and an undecided failure", a.body)
+	}
+}

@@ -65,10 +65,13 @@ func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict,
 	// 3. Decide the rest in rounds: by offset or by resolving ids, then unordered queues, then wide searches. Each round ends a job
 	// or moves it to another state; see advance.
 	mayFailBundle := !leased // an error of the whole bundle would lose the new leases
+	completed := slices.ContainsFunc(b.jobs, func(j ackJob) bool { return j.state == ackDone })
 	for round := b.nextRound(); len(round) > 0; round = b.nextRound() {
 		earlier := len(b.unresolved)
 		if err := s.ackRound(ctx, b, round); err != nil {
-			if mayFailBundle && !callerRepeats(ctx, err) {
+			// Callers do not repeat a bundle after an outage, so its error would deny the completions of step 2.
+			deniesCommit := completed && wire.AsError(err).Code == wire.DatabaseUnavailable
+			if mayFailBundle && !deniesCommit && !callerRepeats(ctx, err) {
 				return nil, err
 			}
 			b.unresolved = b.unresolved[:earlier]
