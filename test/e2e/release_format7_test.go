@@ -60,15 +60,19 @@ func writeEpochs(s releasedCells, c *movable) (check func(*movable)) {
 	}
 }
 
+func mailSettings(mail *smtptest.Server) []string {
+	return []string{
+		"QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example", "QUEENGATE_SMTP_ADDR=" + mail.Addr,
+		"QUEENGATE_SMTP_FROM=queues@example.com", "QUEENGATE_SMTP_TLS=off",
+	}
+}
+
 // The release is killed with a billing role, a required second factor, a failed login and an unsent password link.
 func TestReleasedRolesAndQueuedLinksAreKept(t *testing.T) {
 	forReleases(t, 7, func(t *testing.T, rel release) {
 		mail := smtptest.New(t)
 		mail.Use(smtptest.Hooks{Recipient: func(string) error { return smtptest.Reply(451, "try again later") }})
-		s, upgrade := upgradable(t, rel, []string{
-			"QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example", "QUEENGATE_SMTP_ADDR=" + mail.Addr,
-			"QUEENGATE_SMTP_FROM=queues@example.com", "QUEENGATE_SMTP_TLS=off",
-		})
+		s, upgrade := upgradable(t, rel, mailSettings(mail))
 		op := s.asOperator(t)
 		billed, strict := op.newOwnedTenant(), op.newOwnedTenant()
 		admin, _ := op.newMember(billed.slug, "admin")
