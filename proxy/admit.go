@@ -57,7 +57,7 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 				body = buf.Bytes[:size]
 			}
 		}
-		if _, err := io.ReadFull(stream, body); err != nil || !drainBody(stream) {
+		if _, err := io.ReadFull(stream, body); err != nil || !drainBody(stream, max(ex.drainLimit, maxIgnoredBody)) {
 			return closing(e)
 		}
 		enlist = enlist && int64(len(body)) == size // without its body, the retry would not be recognised
@@ -96,9 +96,6 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 		return true
 	default:
 		g.explainStorage(ex, e)
-		if len(body) > 0 && e.Code.Status() == fasthttp.StatusForbidden {
-			time.Sleep(g.gate.ForbiddenPause(ex.cluster, int64(len(body)), time.Now()))
-		}
 		g.refuse(ctx, c, e)
 	}
 	return false

@@ -250,12 +250,12 @@ func (r *bodyReader) bodyDeadline(start time.Time, size, read int64) time.Time {
 
 // drainBody reads the rest of a small body whose request is refused, so that the connection can be kept. It reports
 // whether the body's end was reached in time.
-func drainBody(stream io.Reader) bool {
+func drainBody(stream io.Reader, limit int) bool {
 	if stream == nil {
 		return true
 	}
-	n, err := io.Copy(io.Discard, io.LimitReader(stream, maxIgnoredBody+1))
-	return err == nil && n <= maxIgnoredBody
+	n, err := io.Copy(io.Discard, io.LimitReader(stream, int64(limit)+1))
+	return err == nil && n <= int64(limit)
 }
 
 // isHangUp reports whether reading from a client ended because the client went away.

@@ -51,8 +51,8 @@ type Config struct {
 	PopTimeout       time.Duration // wait of a long poll that sets no timeout. Default 30 s
 	LongPollMax      time.Duration // cap of a poll's wait. Default 90 s
 	LongPollGrace    time.Duration // how late a broker may respond to a poll. Default 3 s
-	RefusalHold      time.Duration // delay of a long poll's refusal. Default 1 s, negative: none
-	MaxHeldRefusals  int           // beyond it refused polls are answered at once. Default 2 000
+	RefusalHold      time.Duration // delay of a long poll's refusal, and at most of a small one beyond its budget. Default 1 s, negative: none
+	MaxHeldRefusals  int           // per cluster; beyond it refusals are sent at once. Default: twice MaxClusterConns
 	UpstreamTime     time.Duration // for a broker's response, except to a long poll. Default 30 s
 	ConnectTime      time.Duration // default 1 s
 	ProbeInterval    time.Duration // default 1 s, a quarter of it while a broker is down
@@ -117,7 +117,7 @@ func (c Config) withDefaults() Config {
 	c.pollPause = cmp.Or(c.pollPause, 250*time.Millisecond)
 	c.abandonGrace = cmp.Or(c.abandonGrace, 250*time.Millisecond)
 	c.RefusalHold = cmp.Or(c.RefusalHold, time.Second)
-	c.MaxHeldRefusals = cmp.Or(c.MaxHeldRefusals, 2_000)
+	c.MaxHeldRefusals = cmp.Or(c.MaxHeldRefusals, 2*max(0, c.MaxClusterConns), c.MaxConns)
 	c.UpstreamTime = cmp.Or(c.UpstreamTime, 30*time.Second)
 	c.ConnectTime = cmp.Or(c.ConnectTime, time.Second)
 	c.ProbeInterval = cmp.Or(c.ProbeInterval, time.Second)

@@ -16,7 +16,7 @@ import (
 var exposedHeaders = strings.Join([]string{
 	wire.HeaderRequestID, wire.HeaderRetryAfter, wire.HeaderRateLimit, wire.HeaderRateLimitPolicy, wire.HeaderDegraded,
 	wire.HeaderLimitName, wire.HeaderLimitLimit, wire.HeaderLimitRemaining, wire.HeaderLimitReset, wire.HeaderLimitMode,
-	fasthttp.HeaderAge, wire.HeaderWarning, wire.HeaderDegradedReason, fasthttp.HeaderLink,
+	fasthttp.HeaderAge, wire.HeaderWarning, wire.HeaderDegradedReason, fasthttp.HeaderLink, headerDelayed,
 }, ", ")
 
 // corsPolicy decides which browser origins may read responses. Safe for concurrent use.

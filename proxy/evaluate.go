@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"time"
-
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/netconn"
@@ -58,7 +56,6 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 		e = authorizeBody(g.book, ex)
 	}
 	if e != nil {
-		g.gate.BodyRefused(ex.cluster, time.Now())
 		g.refuse(ctx, c, e)
 		return nil
 	}
@@ -96,7 +93,9 @@ func (g *Gateway) checkAccess(c *clientConn) *wire.Error {
 	if e = g.countConnection(c); e != nil {
 		return e
 	}
-	return ex.authorize(snap, &ex.principal, ex.cluster)
+	e = ex.authorize(snap, &ex.principal, ex.cluster)
+	ex.authorized = e == nil
+	return e
 }
 
 // checkHeaders validates the request line and headers, identifies the client and matches the route. It sets ex.local

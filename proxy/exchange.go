@@ -92,9 +92,10 @@ type exchange struct {
 	// local serves a request that needs no credential and no broker; nil for all others.
 	local func(*Gateway, *fasthttp.RequestCtx, *clientConn)
 
-	principal auth.Principal
-	report    quota.Report
-	refusal   *wire.Error // of a header step
+	principal  auth.Principal
+	report     quota.Report
+	refusal    *wire.Error // of a header step
+	drainLimit int         // how much of its body is then read, to keep the connection
 
 	// admission is ended by exactly one of settle and refund; nil before and afterwards.
 	admission *quota.Admission
@@ -102,6 +103,15 @@ type exchange struct {
 	slotted bool // it holds a slot
 	bytesIn int
 	cause   error // behind a 5xx or a degraded response, for the log
+
+	// What a refusal costs, and its delay; see refusal.go.
+	paced       bool              // refuse charges the budget; false for a schedule's tick and for the calls of a Kafka request
+	authorized  bool              // checkAccess has passed
+	firstOnConn bool              // the connection was opened for it
+	pause       time.Duration     // since the connection's last response
+	finished    time.Time         // when it was answered
+	held        time.Duration     // the delay that holdRefusal has yet to spend
+	heldBy      *capacity.Cluster // counts that delay against MaxHeldRefusals
 
 	refused      bool // even if the status does not say so
 	unconfirmed  bool // it may or may not have stored its messages
@@ -111,8 +121,17 @@ type exchange struct {
 
 // beginExchange resets the connection's exchange for a new request.
 func (c *clientConn) beginExchange() {
-	now := time.Now()
-	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client}
+	now, last := time.Now(), c.ex.finished
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client, firstOnConn: last.IsZero()}
+	if !last.IsZero() {
+		c.ex.pause = now.Sub(last)
+	}
+}
+
+// beginRequest is beginExchange for an HTTP request.
+func (c *clientConn) beginRequest() {
+	c.beginExchange()
+	c.ex.paced = true
 }
 
 // pops reports whether the request is a pop.
@@ -160,10 +179,11 @@ func (g *Gateway) refund(ex *exchange) {
 // finish counts and logs a request. It is called once, when the response is complete or its last byte has been streamed.
 func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string, bytesOut int) {
 	now := time.Now()
+	ex.finished = now
 	g.biller.meterResponse(ex, status, bytesOut, now)
 	a := httpkit.Access{
-		RequestID: ex.id, Status: status, Code: string(code), Limit: limit, At: now, Duration: now.Sub(ex.start),
-		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.client.Text, Err: ex.cause,
+		RequestID: ex.id, Status: status, Code: string(code), Limit: limit, At: now, Duration: now.Sub(ex.start) + ex.held,
+		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.client.Text, Err: ex.cause, Held: ex.held,
 	}
 	if ex.mount != nil {
 		a.Method, a.Route = ex.method, ex.mount.Prefix
@@ -192,17 +212,6 @@ func (g *Gateway) finishHungUp(ctx *fasthttp.RequestCtx, ex *exchange) {
 	g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
 }
 
-// refuse responds with e and finishes the exchange. Long polls and throttled addresses get their response after a delay.
-func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
-	ex := &c.ex
-	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || ex.throttled {
-		begin := time.Now()
-		g.holdRefusal(c)
-		e = later(e, &ex.report, time.Since(begin))
-	}
-	g.writeRefusal(ctx, c, e)
-}
-
 // respondEmpty answers with a status and no body. If the request has a body, it stays unread and the connection closes.
 func (g *Gateway) respondEmpty(ctx *fasthttp.RequestCtx, c *clientConn, status int) {
 	if c.ex.headers.HasBody {
@@ -212,84 +221,6 @@ func (g *Gateway) respondEmpty(ctx *fasthttp.RequestCtx, c *clientConn, status i
 	httpkit.SetRequestID(&ctx.Response.Header, c.ex.id)
 	ctx.SetStatusCode(status)
 	g.finish(&c.ex, status, "", "", 0)
-}
-
-// later returns a refusal whose retry and reset times are reduced by the time that has passed.
-func later(e *wire.Error, r *quota.Report, after time.Duration) *wire.Error {
-	r.Reset = max(0, r.Reset-after)
-	if e.Limit == nil {
-		return e
-	}
-	l, moved := *e.Limit, *e
-	moved.Limit = &l
-	if l.ResetSeconds > 0 {
-		l.ResetSeconds = max(0, l.ResetSeconds-after.Seconds())
-	}
-	if e.RetryAfter > 0 {
-		moved.RetryAfter = max(time.Millisecond, e.RetryAfter-after)
-	}
-	return &moved
-}
-
-// writeRefusal responds with e immediately and finishes the exchange. The headers describe the limit that e names.
-func (g *Gateway) writeRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
-	ex := &c.ex
-	status := e.Code.Status()
-	if l := e.Limit; l != nil && ex.report.Name != l.Name {
-		ex.report = quota.Report{
-			Name: l.Name, Limit: l.Limit, Remaining: l.Limit - l.Used, Reset: time.Duration(l.ResetSeconds * float64(time.Second)),
-		}
-	}
-	if e.Close {
-		c.LingerOnClose()
-	}
-	ex.refused = true
-	g.recorder.recordGatewayRefusal(ex, e)
-	if ex.endsEmpty(e) {
-		g.noContent(ctx, c, e.Code)
-		return
-	}
-	if ex.cause == nil && status >= 500 {
-		ex.cause = e.Unwrap()
-	}
-	setLimitHeaders(&ctx.Response.Header, &ex.report)
-	ex.setTraceHeader(&ctx.Response.Header)
-	httpkit.WriteError(ctx, e, ex.id)
-	g.linkError(&ctx.Response)
-	limit := ""
-	if e.Limit != nil {
-		limit = e.Limit.Name
-	}
-	if s := e.RetryAfterSeconds(); s > 0 {
-		g.metrics.retryAfter.Observe(float64(s))
-	}
-	g.finish(ex, status, e.Code, limit, len(ctx.Response.Body()))
-}
-
-// closing returns e as an error whose response closes the connection.
-func closing(e *wire.Error) *wire.Error {
-	if e.Close {
-		return e
-	}
-	c := *e
-	c.Close = true
-	return &c
-}
-
-// holdRefusal delays a refusal, because Queen's clients poll again immediately after any 4xx. The delay holds no slot, and
-// ends when the client hangs up or the gateway drains. Beyond MaxHeldRefusals there is no delay.
-func (g *Gateway) holdRefusal(c *clientConn) {
-	defer g.heldRefusals.Add(-1)
-	if g.heldRefusals.Add(1) > int64(g.cfg.MaxHeldRefusals) || g.cfg.RefusalHold <= 0 {
-		return
-	}
-	gone := make(chan struct{})
-	defer c.WatchHangUp(func() { close(gone) })()
-	select {
-	case <-time.After(g.cfg.RefusalHold):
-	case <-gone:
-	case <-g.parked.Draining():
-	}
 }
 
 // dashboardRead reports whether the request is charged to the dashboard's budget instead of the plan.

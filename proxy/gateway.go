@@ -87,8 +87,10 @@ type Gateway struct {
 	bodies        *bodyReader
 	gate          *quota.Gate
 	parked        *longpoll.Registry
-	heldRefusals  atomic.Int64
 	emptyPops     emptyPops
+
+	heldRefusals    atomic.Int64
+	addressRefusals *edge.RefusalBudgets // for requests without a cluster
 
 	// Brokers.
 	cells   *Cells
@@ -124,6 +126,8 @@ func New(o Options) (*Gateway, error) {
 		loads:  capacity.NewTracker(capacity.Config{MaxConns: cfg.MaxConns, MaxInFlight: cfg.MaxInFlight, SlotWait: cfg.SlotWait}, o.Book),
 		budget: capacity.NewBudget(cfg.BodyBudgetBytes, cfg.MaxBodyBytes),
 		hsts:   fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
+
+		addressRefusals: edge.NewRefusalBudgets(),
 	}
 	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: edge.NewAuthFailures(cfg.MaxAuthFailures)}
 	g.acceptor = edge.NewAcceptor(o.Log, edge.Config{

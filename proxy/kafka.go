@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -71,6 +72,9 @@ type kafkaSession struct {
 	ctx     fasthttp.RequestCtx // receives the responses
 	headers edge.Headers        // what an HTTP client with the same login would send
 	checks  *kafka.Checks       // of the current request; see BeginRequest
+
+	served  bool      // a call of the current request has succeeded
+	lastEnd time.Time // of the request before it; zero for the first after the login
 }
 
 // Peer implements kafka.Session.
@@ -107,8 +111,9 @@ func (s *kafkaSession) Login(host, secret, cluster string) (expires time.Time, _
 	if e == nil && s.ex.load.ID != s.load.ID {
 		e = wire.Errorf(wire.Forbidden, "re-authentication must name the same cluster")
 	}
-	if e != nil {
-		s.gateway.refuse(&s.ctx, s.clientConn, e)
+	if s.ex.paced = true; e != nil {
+		s.gateway.refuse(&s.ctx, s.clientConn, closing(e))
+		s.gateway.holdRefusal(s.clientConn)
 	} else {
 		s.gateway.finish(&s.ex, fasthttp.StatusOK, "", "", 0)
 	}
@@ -129,9 +134,24 @@ func (s *kafkaSession) BeginRequest(checksTopics bool) *kafka.Checks {
 	return s.checks
 }
 
+// EndRequest implements kafka.Session.
+func (s *kafkaSession) EndRequest(start time.Time, size int, closes bool, retryAt time.Time) (delay time.Duration) {
+	ex, now := &s.ex, time.Now()
+	if !s.served && (retryAt.IsZero() || retryAt.After(now)) {
+		ex.firstOnConn, ex.pause = s.lastEnd.IsZero(), now.Sub(cmp.Or(s.lastEnd, start))
+		delay = s.gateway.chargeRefusal(ex, max(size, ex.bytesIn), closes, max(0, retryAt.Sub(now)))
+	}
+	s.served, s.lastEnd = false, now.Add(delay)
+	return delay
+}
+
 // Do implements kafka.Session.
 func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Duration) {
 	g, ctx, ex := s.gateway, &s.ctx, &s.ex
+	defer func() {
+		s.served = s.served || ctx.Response.StatusCode() == fasthttp.StatusOK
+		g.holdRefusal(s.clientConn)
+	}()
 	e := s.authorize(call)
 	if e == nil && call.Prepare != nil {
 		limit := g.bodies.bodyLimit(ex.route, ex.cluster)

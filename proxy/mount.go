@@ -95,6 +95,9 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	ex.mount.Handler.ServeHTTP(w, r.WithContext(deadline))
 	w.WriteHeader(http.StatusOK)
 	g.linkError(&ctx.Response)
+	if ctx.Response.StatusCode() >= 400 {
+		g.paceErrorResponse(&ctx.Response, ex)
+	}
 	httpkit.SetRequestID(&ctx.Response.Header, ex.id)
 	g.finish(ex, ctx.Response.StatusCode(), "", "", w.size)
 }

@@ -26,6 +26,15 @@ const (
 // fasthttp's default of 4 KiB a longer one takes two, and the first wakes the client for nothing.
 const responseBuffer = 16 << 10
 
+// A connection can be reused only if the body of a refused request has been read, and clients send headers and body in
+// separate packets. So a refusal waits for a small body. If it is going to be delayed anyway, it waits longer and for a
+// larger body, up to the size that costs as much to read as the handshake of a new connection.
+const (
+	discardWait      = 20 * time.Millisecond
+	floodDiscardWait = time.Second
+	maxFloodBody     = 512 << 10
+)
+
 // newServer returns the fasthttp server behind every listener. It is set up to check headers before reading a body:
 //
 //   - headerReceived marks every declared body as expected, so fasthttp calls expect before it reads the body. The
@@ -77,20 +86,25 @@ func (g *Gateway) headerReceived(h *fasthttp.RequestHeader) fasthttp.RequestConf
 // the refusal and keeps the connection, or handleReadError sends it if the body does not come.
 func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	c := clientOf(ctx)
+	defer g.holdRefusal(c)
 	defer g.recoverPanic(ctx, c, func() { status = fasthttp.StatusInternalServerError })
-	c.beginExchange()
+	c.beginRequest()
 	c.ex.refusal = g.evaluate(ctx, c, headersOnly)
 	asked := string(ctx.Request.Header.Peek(fasthttp.HeaderExpect)) == expectedByClient
 	if e := c.ex.refusal; e != nil {
-		size := ctx.Request.Header.ContentLength()
-		if asked || e.Close || size < 0 || size > maxIgnoredBody {
+		c.ex.drainLimit = maxIgnoredBody
+		wait := discardWait
+		if g.overBudget(&c.ex) {
+			c.ex.drainLimit, wait = maxFloodBody, floodDiscardWait
+		}
+		if size := ctx.Request.Header.ContentLength(); asked || e.Close || size < 0 || size > c.ex.drainLimit {
 			c.LingerOnClose()
 			g.refuse(ctx, c, closing(e))
 			g.setBrowserHeaders(ctx, c)
 			c.ex.begun = false
 			return ctx.Response.StatusCode()
 		}
-		c.BeginDiscard()
+		c.BeginDiscard(wait)
 	}
 	c.DropContinue(!asked)
 	return fasthttp.StatusContinue
@@ -103,6 +117,7 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	defer g.linkWarnings(&ctx.Response.Header, &c.ex)
 	defer httpkit.SetWarnings(&ctx.Response.Header, &c.ex.parser)
 	defer g.closeWhileStopping(ctx)
+	defer g.holdRefusal(c)
 	defer g.recoverPanic(ctx, c, nil)
 	if p, ok := netconn.Resumed(ctx).(*poll); ok {
 		p.resume(ctx)
@@ -110,7 +125,7 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	}
 	ex := &c.ex
 	if !ex.begun {
-		c.beginExchange()
+		c.beginRequest()
 	}
 	if ex.refusal == nil && ex.local == nil {
 		ex.refusal = g.evaluate(ctx, c, wholeRequest)
@@ -156,6 +171,7 @@ func (g *Gateway) recoverPanic(ctx *fasthttp.RequestCtx, c *clientConn, then fun
 func (g *Gateway) handleReadError(ctx *fasthttp.RequestCtx, err error) {
 	c := clientOf(ctx)
 	defer g.setBrowserHeaders(ctx, c)
+	defer g.holdRefusal(c)
 	defer g.recoverPanic(ctx, c, nil)
 	if c.ex.begun && c.ex.refusal != nil {
 		g.refuse(ctx, c, closing(c.ex.refusal))
@@ -164,16 +180,13 @@ func (g *Gateway) handleReadError(ctx *fasthttp.RequestCtx, err error) {
 	}
 	e := httpkit.HeadError(err)
 	if !c.ex.begun {
-		c.beginExchange()
+		c.beginRequest()
 		if upstream.IsTimeout(err) {
 			e.Detail = "the request headers arrive too slowly"
 		}
 	}
 	if upstream.IsTimeout(err) {
 		e.Code = wire.SlowBody
-	}
-	if c.ex.cluster != nil {
-		g.gate.BodyRefused(c.ex.cluster, time.Now())
 	}
 	c.LingerOnClose()
 	g.refuse(ctx, c, e)

@@ -87,6 +87,7 @@ type options struct {
 	tracer  *tracing.Tracer
 	mounts  []Mount
 	audit   *audit.Log
+	kafka   net.Listener
 	log     io.Writer // instead of the test's
 }
 
@@ -152,6 +153,9 @@ func setup(t testing.TB, o options) *world {
 	w.gateway.AuditTo(o.audit)
 	for _, m := range o.mounts {
 		w.gateway.Mount(m)
+	}
+	if o.kafka != nil {
+		w.gateway.ListenKafka(o.kafka, KafkaConfig{})
 	}
 	w.gateway.Listen(plain)
 	w.gateway.ListenTLS(secure, server)

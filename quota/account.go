@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/waitlist"
@@ -29,9 +30,9 @@ type account struct {
 	waitlist *waitlist.List // nil unless a rate has refused lately
 	raisedAt int64          // when a rate last rose, on the gate's clock
 
-	open    int // admissions not yet ended
-	bodies  bodyBudget
-	touched int64 // time of the last request, on the gate's clock
+	open     int // admissions not yet ended
+	refusals fair.RefusalBudget
+	touched  int64 // time of the last request, on the gate's clock
 }
 
 func newAccount(seed maphash.Seed) account {
@@ -219,7 +220,7 @@ func (acc *account) idle(now time.Time, t int64) bool {
 			return false
 		}
 	}
-	return acc.open == 0 && acc.bodies.full(now)
+	return acc.open == 0 && !acc.refusals.InDebt(now)
 }
 
 // blank reports whether an idle account equals a new one. kept says that monthly usage is saved in the database.

@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"net/http"
 	"time"
 
 	"github.com/queengate/queengate/plans"
@@ -26,9 +25,8 @@ type Report struct {
 // AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes
 // nothing.
 //
-// It returns RateLimited, or QuotaExceeded for a rate of zero. While the cluster's budget for refused bodies is empty,
-// routes with a body get RateLimited with Close set and the limit "refusals"; the body must stay unread. CostMixed is
-// checked like an ack; pass Admit the real cost.
+// It returns RateLimited, or QuotaExceeded for a rate of zero. CostMixed is checked like an ack; pass Admit the real
+// cost.
 func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
 	t := g.at(now)
 	l := g.open(c, t)
@@ -37,11 +35,6 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
 	err := g.backend.askHead(l, d)
 	report := g.report(l, err)
-	if err == nil && readsBody(cost) {
-		if err = d.refuseBody(); err != nil {
-			report = reportBodies(err.RetryAfter)
-		}
-	}
 	d.clear()
 	return report, err
 }
@@ -63,9 +56,6 @@ func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Repor
 func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
 	err := d.run(0, limitCount)
 	if err != nil {
-		if readsBody(d.ask.Cost) && !d.joinsWaitlist(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
-			l.acc.bodies.spend(now)
-		}
 		report := g.report(l, err)
 		d.clear()
 		return nil, report, err

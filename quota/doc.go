@@ -7,7 +7,7 @@
 //
 //	AskHead → read the body → EnsureSeeded (push, configure) → Admit → forward → Settle, or Refund if it was never sent
 //
-// Call BodyRefused after refusing a body yourself. A refusal on queues or partitions may be stale: if Recount says so,
+// Pass every refusal to DelayRefusal. A refusal on queues or partitions may be stale: if Recount says so,
 // call Admit once more. Report a deleted queue with QueueDeleted, a broker's 403 quota_exceeded with Resync, storage
 // measurements with Measured (see UsageDuty) and a deleted cluster with Forget. Run evicts idle clusters and saves
 // monthly usage.
@@ -26,7 +26,7 @@
 //     If Ask.DelayUntil allows it, the caller gets a Delay instead, sleeps and calls Admit again.
 //
 // Had every limit passed, decision.commit, which cannot fail, would have taken the tokens and returned an Admission
-// (admission.go). A refusal changes only backlogs, the waitlist, the budget of refused bodies (bodies.go) and metrics.
+// (admission.go). A refusal changes only backlogs, the waitlist and metrics.
 //
 // # Structure
 //

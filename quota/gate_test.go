@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -111,63 +112,41 @@ func TestShadowRefusesExactlyWhatEnforcementWould(t *testing.T) {
 	}
 }
 
-func TestRefusedBodiesSpendABudget(t *testing.T) {
+func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 	t.Parallel()
 	g := testGate()
-	c := clusterWith(func(l *plans.Limits) { l.MaxBatchItems = new(int64(1)) })
-	for i := range refusalsBurst {
-		if _, err := g.AskHead(c, nil, wire.CostMessages, start); err != nil {
-			t.Fatalf("head %d: %v", i, err)
-		}
-		refused(t, g, c, push(2), start, wire.PayloadTooLarge, plans.LimitBatch)
-	}
-	if g.BodyRefusalAllowed(c, start) {
-		t.Fatal("the budget is not spent")
-	}
-	for i, cost := range []wire.Cost{wire.CostMessages, wire.CostMixed, wire.CostReplay, wire.CostConfigure} {
-		report, err := g.AskHead(c, nil, cost, start)
-		if err == nil || err.Code != wire.RateLimited || !err.Close || report.Name != nameRefusals {
-			t.Fatalf("cost %d: %v with report %+v, want 429 with the body unread", cost, err, report)
-		}
-		if want := time.Duration(i+1) * time.Second / refusalsPerSecond; err.RetryAfter != want || report.Reset != want {
-			t.Fatalf("wait %v, want %v", err.RetryAfter, want)
+	c := clusterWith(func(l *plans.Limits) { l.RequestsPerSecond = new(50.0) })
+	const unit = time.Second / (fair.RefusalRate + 50)
+	for i := range fair.RefusalBurst {
+		if delay := g.DelayRefusal(c, 1, time.Hour, start); delay != 0 {
+			t.Fatalf("refusal %d is delayed by %v", i, delay)
 		}
 	}
-	for _, cost := range []wire.Cost{wire.CostRequest, wire.CostDelivery, wire.CostSettle} {
-		if _, err := g.AskHead(c, nil, cost, start); err != nil {
-			t.Fatalf("cost %d has no body worth refusing: %v", cost, err)
+	for i := range time.Duration(3) {
+		if delay := g.DelayRefusal(c, 1, time.Hour, start); delay != (i+1)*unit {
+			t.Fatalf("delay %v, want %v", delay, (i+1)*unit)
 		}
 	}
-	if _, err := g.AskHead(clusterWith(nil), nil, wire.CostMessages, start); err != nil {
-		t.Fatalf("another cluster is refused: %v", err)
+	if delay := g.DelayRefusal(c, 1, unit, start); delay != unit {
+		t.Errorf("delay %v, want the caller's bound", delay)
 	}
-	later := start.Add(time.Second / refusalsPerSecond)
-	if _, err := g.AskHead(c, nil, wire.CostMessages, later); err != nil {
-		t.Fatalf("refused after the wait: %v", err)
+	if delay := g.DelayRefusal(c, 1e6, time.Hour, start); delay != fair.MaxRefusalDelay || g.BodyRefusalAllowed(c, start) {
+		t.Errorf("delay %v, want the longest", delay)
 	}
-	g.BodyRefused(c, later)
-	if g.BodyRefusalAllowed(c, later) {
-		t.Fatal("a refusal of the reader is free")
+	if delay := g.ForbiddenPause(c, 10, start); delay != time.Second {
+		t.Errorf("a 403 is delayed by %v, want a second", delay)
 	}
-	for d := time.Duration(0); d < 2*time.Second; d += time.Millisecond { // further requests must not keep the budget empty
-		if _, err := g.AskHead(c, nil, wire.CostMessages, later.Add(d)); (err == nil) != (d >= time.Second/refusalsPerSecond) {
-			t.Fatalf("%v after the last refused body: got %v", d, err)
-		}
+	if got := g.Status(t.Context(), c, start).Limits[limitRefusals].Refused.Count; got != 6 {
+		t.Errorf("%d delayed refusals are counted, want 6", got)
 	}
-}
-
-func TestBodyBudgetRefusalWaitsForTheMessageRate(t *testing.T) {
-	t.Parallel()
-	g := testGate()
-	c := clusterWith(messageRate(0.5, 5))
-	admit(t, g, c, push(5), start)
-	for range refusalsBurst {
-		g.BodyRefused(c, start)
+	if _, err := g.AskHead(c, nil, wire.CostMessages, start); err != nil {
+		t.Errorf("a request within the plan is refused: %v", err)
 	}
-	for k := 1; k <= 3; k++ {
-		if _, err := g.AskHead(c, nil, wire.CostMessages, start); err == nil || err.RetryAfter != time.Duration(2*k)*time.Second {
-			t.Fatalf("head %d: %v, want a wait of %d s", k, err, 2*k)
-		}
+	if delay := g.DelayRefusal(clusterWith(nil), 1, time.Hour, start); delay != 0 {
+		t.Errorf("another cluster's refusal is delayed by %v", delay)
+	}
+	if delay := g.DelayRefusal(c, 1, time.Hour, start.Add(fair.MaxRefusalDelay+unit)); delay != 0 {
+		t.Errorf("after the flood, a refusal is delayed by %v", delay)
 	}
 }
 

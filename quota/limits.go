@@ -42,7 +42,7 @@ const (
 	limitStorage
 	limitMonth
 	limitLifecycle // the cluster's lifecycle state; in no plan
-	limitRefusals  // the budget for refusals after a body was read; in no plan
+	limitRefusals  // the budget of refusals, which counts those that it delays; in no plan
 
 	limitCount
 )
@@ -118,7 +118,7 @@ func init() {
 		limitStorage:    {name: plans.LimitStorage, costs: stores, rule: rule{checkStorage, refuseStorage, reportStorage}},
 		limitMonth:      {name: plans.LimitMonth, costs: stores, rule: rule{checkMonth, refuseMonth, reportMonth}},
 		limitLifecycle:  {name: nameBilling, costs: stores, rule: rule{checkLifecycle, refuseLifecycle, reportLifecycle}},
-		limitRefusals:   {name: nameRefusals}, // applies to no route in Admit; AskHead checks it
+		limitRefusals:   {name: nameRefusals}, // applies to no route in Admit; see DelayRefusal
 	}
 	for i := range limitCount {
 		spec := &specs[i]
@@ -229,6 +229,3 @@ func costs(cs ...wire.Cost) (set costSet) {
 	}
 	return set
 }
-
-// readsBody reports whether a refusal of the route may come after its body was read.
-func readsBody(c wire.Cost) bool { return creates[c] || c == wire.CostMixed }

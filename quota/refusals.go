@@ -33,6 +33,16 @@ func (g *Gate) countAtBroker(c *plans.Cluster, name string, mode plans.Mode) {
 	}
 }
 
+// BodyOver counts a refusal by the plan's body size limit, which the caller enforces while it reads the body.
+func (g *Gate) BodyOver(c *plans.Cluster) { g.countOver(c, limitBody, g.clock()) }
+
+// countOver counts a request that has exceeded a limit outside a decision.
+func (g *Gate) countOver(c *plans.Cluster, l limitID, now time.Time) {
+	s := g.shard(c.ID)
+	s.tally.add(l, plans.Enforce, over)
+	s.refusals.add(c.ID, l, plans.Enforce, now)
+}
+
 // Refusals counts the requests that exceeded one limit. A cluster's counts restart after 24 hours without any.
 type Refusals struct {
 	Count int64

@@ -22,7 +22,7 @@ type Status struct {
 
 // LimitStatus is the live state of one limit.
 type LimitStatus struct {
-	Name string // a plans.Limit constant, "billing" (the cluster's status) or "refusals" (the budget for refused bodies)
+	Name string // a plans.Limit constant, "billing" (the cluster's status) or "refusals" (which counts delayed refusals)
 	Mode plans.Mode
 
 	// Bucket is the level of a cluster's rate. It is nil for other limits and for a rate that is unlimited or off.

@@ -111,7 +111,7 @@ func refusingRate(err *wire.Error) (limitID, bool) {
 	return limitID(i), i >= 0
 }
 
-// joinsWaitlist reports whether err is left to completeRefusal, which counts and charges it unless the request is delayed instead.
+// joinsWaitlist reports whether err is left to completeRefusal, which counts it unless the request is delayed instead.
 func (d *decision) joinsWaitlist(err *wire.Error) bool {
 	_, ok := refusingRate(err)
 	return ok && d.ask.Fingerprint != 0
@@ -153,13 +153,8 @@ func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Repo
 	if listed {
 		err.RetryAfter, err.Limit.ResetSeconds, report.Reset = wait, wait.Seconds(), wait
 	}
-	if head {
-		return
-	}
-	d.count(refusing, plans.Enforce, over)
-	// The size of the waitlist already bounds these refusals. Charging them would lock out clients that wait as told.
-	if free := listed && (a.BodyBytes <= smallBody || next.Rank >= waitlist.Returned); !free && readsBody(a.Cost) {
-		l.acc.bodies.spend(now)
+	if !head {
+		d.count(refusing, plans.Enforce, over)
 	}
 }
 

@@ -75,6 +75,9 @@ type EffectiveLimits struct {
 	InFlightBytes      int64           `json:"in_flight_bytes"`
 	Month              string          `json:"month" doc:"YYYY-MM in the tenant's time zone."`
 	BlockReasons       []string        `json:"block_reasons" doc:"Why pushes are refused: storage, monthly_quota or a lifecycle state."`
+
+	DelayedRefusals int64      `json:"delayed_refusals" doc:"Refusals that were delayed because clients retried without a pause."`
+	LastDelayedAt   *time.Time `json:"last_delayed_at" doc:"When the last of them was delayed. Null if there is none."`
 }
 
 // LimitLevel is the live state of one limit.

@@ -163,6 +163,9 @@ func (a *app) showLimits(ctx context.Context, c *control.Client, args []string) 
 	if len(limits.BlockReasons) > 0 {
 		rows = append(rows, row{"Pushes blocked by:", limits.BlockReasons})
 	}
+	if limits.DelayedRefusals > 0 {
+		rows = append(rows, row{"Delayed refusals:", limits.DelayedRefusals})
+	}
 	return a.print(limits, rows...)
 }
 

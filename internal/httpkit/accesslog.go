@@ -26,12 +26,13 @@ type Access struct {
 	Shadow    string    // name of the limit that would have, were it enforced
 	At        time.Time // when it was answered
 	Duration  time.Duration
-	BytesIn   int    // of the body
-	BytesOut  int    // of the body
-	Principal string // public id of the key, or the user
-	Client    string // IP address
-	Err       error  // the cause behind a 5xx or a degraded answer, never shown to the caller
-	TraceID   string // of a trace that is sampled, with the span of this process in it
+	Held      time.Duration // the part of Duration for which a refusal was delayed
+	BytesIn   int           // of the body
+	BytesOut  int           // of the body
+	Principal string        // public id of the key, or the user
+	Client    string        // IP address
+	Err       error         // the cause behind a 5xx or a degraded answer, never shown to the caller
+	TraceID   string        // of a trace that is sampled, with the span of this process in it
 	SpanID    string
 	Echo      bool // another process logs the same request under the same id: a success is only worth a Debug line
 	Probe     bool // a question about the state of the process, asked all the time: the state's changes are logged, its answers are not
@@ -63,8 +64,13 @@ func (a *Access) Log(log *slog.Logger) {
 		slog.Float64("dur_ms", float64(a.Duration.Microseconds())/1000), slog.Int("bytes_in", a.BytesIn), slog.Int("bytes_out", a.BytesOut),
 		slog.String("principal", a.Principal), slog.String("client", a.Client),
 		slog.String("trace_id", a.TraceID), slog.String("span_id", a.SpanID), slog.String("err", cause),
+		slog.Int64("held_ms", a.Held.Milliseconds()),
 	}
-	attrs := slices.DeleteFunc(fields[:], func(f slog.Attr) bool { return f.Value.Kind() == slog.KindString && f.Value.String() == "" })
+	n := len(fields)
+	if a.Held == 0 {
+		n--
+	}
+	attrs := slices.DeleteFunc(fields[:n], func(f slog.Attr) bool { return f.Value.Kind() == slog.KindString && f.Value.String() == "" })
 	if line := obs.Begin(log, a.At, level, RequestLine); line != nil {
 		for _, f := range attrs {
 			switch f.Value.Kind() {

@@ -84,6 +84,9 @@ func getEffective(c *call) (wire.EffectiveLimits, error) {
 		held[plans.LimitSchedules], err = value[int64](c, "", "SELECT count(*) FROM queengate.schedules WHERE cluster_id = $1", c.cluster)
 	}
 	for _, s := range u.status.Limits {
+		if s.Name == "refusals" && s.Refused.Count > 0 {
+			out.DelayedRefusals, out.LastDelayedAt = s.Refused.Count, &s.Refused.Last
+		}
 		if d, ok := plans.Define(s.Name); ok {
 			if n, known := held[s.Name]; known && (d.AtBroker() || s.Name == plans.LimitSchedules || s.Name == plans.LimitPartitions && s.Used != nil) {
 				s.Used = &n

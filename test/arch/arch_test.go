@@ -54,7 +54,7 @@ var mayImport = map[string][]string{
 	"wire":                     {},
 	"client":                   {"wire"},
 	"plans":                    {"wire", "internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
-	"quota":                    {"quota/...", "plans", "wire"},
+	"quota":                    {"quota/...", "plans", "wire", "internal/fair"},
 	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
 	"quota/internal/monthly":   {"quota/internal/limit", "quota/meter"},
 	"quota/internal/redispipe": {"quota/internal/decide"},
@@ -63,7 +63,7 @@ var mayImport = map[string][]string{
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
 	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule", "internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/epoch", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire"},
 	"proxy/internal/capacity":  {"plans", "wire", "internal/controlplane/demand", "internal/fair"},
-	"proxy/internal/edge":      {"wire", "internal/netconn"},
+	"proxy/internal/edge":      {"wire", "internal/fair", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
 	"proxy/internal/restrict":  {"wire"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/netconn", "internal/httpkit", "internal/multiplex", "internal/tracing"},

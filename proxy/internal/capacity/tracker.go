@@ -26,6 +26,7 @@ type Cluster struct {
 	ID           uuid.UUID
 	Cell         *Cell
 	Conns        atomic.Int64 // open connections
+	HeldRefusals atomic.Int64 // refusals that are being delayed
 	Dashboard    DashboardBudget
 	ScopedTokens ScopedTokenBudget
 	Demand       *demand.Tracker

@@ -61,10 +61,11 @@ type conn struct {
 
 	// Of the current request.
 	start   time.Time
-	header  []byte  // of its response, starting with room for the size
-	ending  error   // closes the connection after the response
-	checks  *Checks // nil unless the credential is restricted and the handler checks topics
-	unacked bool    // it has acks=0, so its client need not stay connected
+	retryAt time.Time // when its last refusal allows a retry; zero if that names no time
+	header  []byte    // of its response, starting with room for the size
+	ending  error     // closes the connection after the response
+	checks  *Checks   // nil unless the credential is restricted and the handler checks topics
+	unacked bool      // it has acks=0, so its client need not stay connected
 
 	// mu guards idle and draining.
 	mu             sync.Mutex
@@ -90,8 +91,13 @@ func (c *conn) run() error {
 		if err := c.readIdle(c.stream, size[:], deadline); err != nil {
 			return err
 		}
-		c.start = time.Now()
-		if err := c.serveFrame(int(binary.BigEndian.Uint32(size[:]))); err != nil {
+		c.start, c.retryAt = time.Now(), time.Time{}
+		n, loggedIn := int(binary.BigEndian.Uint32(size[:])), c.loggedIn
+		err := c.serveFrame(n)
+		if loggedIn {
+			c.pause(c.session.EndRequest(c.start, n, err != nil || c.ending != nil, c.retryAt))
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -68,6 +68,8 @@ func (s *scripted) Allows(wire.Class) bool                             { return 
 func (s *scripted) PayloadLimit() int64                                { return 1 << 20 }
 func (s *scripted) InTurn(work func()) bool                            { work(); return true }
 
+func (s *scripted) EndRequest(time.Time, int, bool, time.Time) time.Duration { return 0 }
+
 func (s *scripted) NewBuffer(size int) *capacity.Buffer {
 	return capacity.NewBuffer(s.budget, &s.load, int64(size))
 }

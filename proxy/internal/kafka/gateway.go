@@ -39,6 +39,10 @@ type Session interface {
 
 	// The rest is for use after Login.
 
+	// EndRequest follows the response to a request of size bytes. If none of its calls has succeeded, it charges a refusal. It
+	// returns how long to wait before reading the next request, as Kafka does for a throttled client. The wait ends by retryAt,
+	// unless that is zero. closes says that the connection ends.
+	EndRequest(start time.Time, size int, closes bool, retryAt time.Time) time.Duration
 	// ClusterID returns the cluster of the last call, or uuid.Nil if the call was refused before that was known.
 	ClusterID() uuid.UUID
 	// Allows reports whether the credential of the last call may use the routes of a class.

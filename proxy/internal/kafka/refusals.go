@@ -108,6 +108,9 @@ var outages = []wire.Code{wire.BadGateway, wire.BrokerUnavailable, wire.Database
 
 func (c *conn) check(resp *fasthttp.Response) *refusal {
 	r := refusalOf(resp)
+	if c.retryAt = (time.Time{}); r != nil && r.RetryAfter > 0 {
+		c.retryAt = time.Now().Add(r.RetryAfter)
+	}
 	switch {
 	case r == nil:
 	case r.Code.Status() == fasthttp.StatusUnauthorized || r.Code == wire.AuthThrottled:

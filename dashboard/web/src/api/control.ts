@@ -109,6 +109,8 @@ export interface EffectiveLimits {
   levels: Level[];
   block_reasons: string[];
   partial: boolean;
+  delayed_refusals: number;
+  last_delayed_at: string | null;
 }
 
 export interface Key {

@@ -38,6 +38,13 @@ export function Levels({ url, refusals, own }: { url: string; refusals: string; 
       {(effective) => (
         <div id="limits" class="stack">
           {effective.block_reasons.length > 0 && <Notice tone="bad">{explainBlock(...effective.block_reasons)}</Notice>}
+          {refusedRecently({ last_refused_at: effective.last_delayed_at }) && (
+            <Notice tone="warn">
+              Refusals are being delayed ({count(effective.delayed_refusals)} so far), because a client retries without
+              a pause. Make it wait for <code>Retry-After</code>, and stop it from repeating other errors. Accepted
+              requests are not delayed.
+            </Notice>
+          )}
           {own && effective.levels.some((l) => l.name === 'storage' && isFilling(l)) && <LargestQueues />}
           <Card
             title={`Plan: ${effective.plan}`}

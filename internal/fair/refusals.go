@@ -1,0 +1,54 @@
+package fair
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Refusals are measured in units of one small refusal on an open connection, which takes some tens of microseconds.
+const (
+	// RefusalRate is the least rate at which a RefusalBudget refills, in units per second.
+	RefusalRate = 200
+	// RefusalBurst is the size of the budget. It covers a fleet of clients that start together and are refused once.
+	RefusalBurst = 10_000
+	// MaxRefusalDelay bounds the debt of a budget. It is below five seconds, a common timeout of HTTP clients.
+	MaxRefusalDelay = 4 * time.Second
+
+	connectionCost = 10       // of a TLS handshake
+	bytesPerUnit   = 32 << 10 // read and scanned
+)
+
+// RefusalCost returns the units of a refusal with a body of the given size. handshake says that it has cost a connection.
+func RefusalCost(bodyBytes int64, handshake bool) int64 {
+	cost := 1 + bodyBytes/bytesPerUnit
+	if handshake {
+		cost += connectionCost
+	}
+	return cost
+}
+
+// RefusalBudget is a token bucket for the refused requests of one cluster or client address. It may go into debt, which
+// says for how long to delay a refusal. The zero value is full, and safe for concurrent use.
+type RefusalBudget struct {
+	zeroAt atomic.Int64 // when the balance is zero, in nanoseconds since refusalEpoch
+}
+
+// refusalEpoch lies so far back that an unused budget has refilled.
+var refusalEpoch = time.Now().Add(-100 * 365 * 24 * time.Hour)
+
+// Charge takes cost units from a budget that refills at perSecond, and returns how long it needs to get out of debt.
+func (b *RefusalBudget) Charge(cost int64, perSecond float64, now time.Time) time.Duration {
+	t, unit := now.Sub(refusalEpoch), float64(time.Second)/perSecond
+	for {
+		old := b.zeroAt.Load()
+		zeroAt := max(time.Duration(old), t-time.Duration(RefusalBurst*unit)) + time.Duration(float64(cost)*unit)
+		if zeroAt = min(zeroAt, t+MaxRefusalDelay); b.zeroAt.CompareAndSwap(old, int64(zeroAt)) {
+			return max(0, zeroAt-t)
+		}
+	}
+}
+
+// InDebt reports whether the budget is used up.
+func (b *RefusalBudget) InDebt(now time.Time) bool {
+	return time.Duration(b.zeroAt.Load()) > now.Sub(refusalEpoch)
+}

@@ -1,0 +1,49 @@
+package quota
+
+import (
+	"time"
+
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/plans"
+)
+
+// unlimitedRequestRate stands in for the request rate of a plan that has none.
+const unlimitedRequestRate = 1000
+
+// DelayRefusal charges a refused request to the cluster's budget of refusals on this gateway, and returns how long to
+// delay its response: zero within the budget, and at most longest. A small refusal costs 1. The budget refills faster for
+// a plan with a higher request rate.
+func (g *Gate) DelayRefusal(c *plans.Cluster, cost int64, longest time.Duration, now time.Time) time.Duration {
+	perSecond := float64(unlimitedRequestRate)
+	if rate := c.Limits.RequestsPerSecond; rate != nil {
+		perSecond = *rate
+	}
+	l := g.open(c, g.at(now))
+	delay := min(longest, l.acc.refusals.Charge(cost, fair.RefusalRate+perSecond, now))
+	l.mu.Unlock()
+	if delay > 0 {
+		g.countOver(c, limitRefusals, now)
+	}
+	return delay
+}
+
+// BodyRefusalAllowed reports whether the cluster's budget of refusals has room.
+func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
+	l := g.open(c, g.at(now))
+	defer l.mu.Unlock()
+	return !l.acc.refusals.InDebt(now)
+}
+
+// ForbiddenPause returns how long to delay a 403 for a body of the given size, at most a second.
+//
+// Deprecated: Use DelayRefusal, which covers every refusal.
+func (g *Gate) ForbiddenPause(c *plans.Cluster, bodyBytes int64, now time.Time) time.Duration {
+	return g.DelayRefusal(c, fair.RefusalCost(bodyBytes, false), time.Second, now)
+}
+
+// BodyRefused charges the budget of refusals for a body that the caller has refused.
+//
+// Deprecated: Use DelayRefusal, which covers every refusal.
+func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
+	g.DelayRefusal(c, fair.RefusalCost(0, true), 0, now)
+}
