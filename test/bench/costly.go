@@ -113,16 +113,23 @@ func (t *costlyTenant) disturb(ctx context.Context, d time.Duration, loads []cos
 	if responses.ok == 0 {
 		return s, errors.New("no costly request succeeded")
 	}
+	s.figures = append(delayFigures(operation, alone, beside),
+		figure{"CPU of queengate and PostgreSQL", "cores", (used.ours + used.postgres).Seconds() * used.rate, 0, 0},
+		figure{"costly requests served", "", float64(responses.ok), 0, 0},
+	)
+	return s, t.w.awaitIdle(ctx)
+}
+
+// delayFigures compares a quiet tenant's times beside another tenant with the bound.
+func delayFigures(operation string, alone, beside []time.Duration) []figure {
 	idle, _ := percentiles(alone)
-	median, _ := percentiles(beside)
-	s.figures = []figure{
+	median, p99 := percentiles(beside)
+	return []figure{
 		{"median " + operation + " beside it, of the bound: five times idle plus 25 ms", "parts", float64(median) / float64(5*idle+25*time.Millisecond), 1, 1},
 		{"median " + operation + " beside it", "ms", ms(median), 0, 0},
+		{"p99 beside it", "ms", ms(p99), 0, 0},
 		{"median " + operation + " when idle", "ms", ms(idle), 0, 0},
-		{"CPU of queengate and PostgreSQL", "cores", (used.ours + used.postgres).Seconds() * used.rate, 0, 0},
-		{"costly requests served", "", float64(responses.ok), 0, 0},
 	}
-	return s, t.w.awaitIdle(ctx)
 }
 
 // awaitIdle waits for the requests that a killed sender has left behind, so that the next case starts idle.

@@ -34,6 +34,10 @@ func main() {
 		var s costlySender
 		os.Exit(part("costly requests", text, &s, s.send))
 	}
+	if text := os.Getenv(floodVariable); text != "" {
+		var f flood
+		os.Exit(part("flood", text, &f, f.send))
+	}
 	if config := os.Getenv(bareVariable); config != "" {
 		if err := serveBare(config); err != nil {
 			fmt.Fprintln(os.Stderr, "bench: bare:", err)
@@ -122,7 +126,7 @@ func run(ctx context.Context, s settings) error {
 		}
 	}
 	var flags []string // only if needed, so that the other groups can measure a binary without the listener
-	if s.groups == "" && s.only == "" || strings.Contains(s.groups+s.only, "kafka") {
+	if s.groups == "" && s.only == "" || strings.Contains(s.groups+s.only, "kafka") || strings.Contains(s.groups+s.only, "neighbour") || strings.Contains(s.only, "flood") {
 		flags = []string{"--kafka", "127.0.0.1:0"}
 	}
 	up, err := launch.Up(ctx, bin, filepath.Join(dir, "data"), nil, flags...)

@@ -63,6 +63,7 @@ func (w *world) neighbours() group {
 			{"schedules", "beside a tenant with ten thousand schedules due in the same minute", w.disturbBySchedules},
 		},
 	}
+	w.addFloodCases(&g)
 	w.addCostlyCases(&g)
 	return g
 }
@@ -153,11 +154,12 @@ func (w *world) disturb(ctx context.Context, d time.Duration, victim, noisy *tar
 // isolationFigures compares the victim's latencies with the bound.
 func isolationFigures(alone, beside []time.Duration) []figure {
 	_, solo := percentiles(alone)
-	_, disturbed := percentiles(beside)
+	median, disturbed := percentiles(beside)
 	allowed := max(2*solo, solo+50*time.Millisecond)
 	return []figure{
 		{"p99 of a push beside the noise, of what is allowed: the larger of twice and 50 ms more than alone", "parts", float64(disturbed) / float64(allowed), 1, 1},
 		{"p99 of a push beside the noise", "ms", ms(disturbed), 0, 0},
+		{"median push beside the noise", "ms", ms(median), 0, 0},
 		{"p99 of a push alone", "ms", ms(solo), 0, 0},
 		{"p99 beside the noise over p99 alone", "times", float64(disturbed) / float64(solo), 0, 0},
 	}
@@ -232,17 +234,23 @@ func startSender(variable string, text []byte, out io.Writer) (stop func() error
 	}, nil
 }
 
+// trusting returns the TLS configuration of a client that trusts the authority in a file.
+func trusting(file string) (*tls.Config, error) {
+	text, err := os.ReadFile(file)
+	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
+	config.RootCAs.AppendCertsFromPEM(text)
+	return config, err
+}
+
 // send pushes as often as it is told until the process is killed, whatever is answered. What cannot be sent in time is
 // sent as soon as a connection is free.
 func (n *noise) send() error {
 	t := &target{addr: n.Addr, head: n.Head}
 	if n.CA != "" {
-		text, err := os.ReadFile(n.CA)
-		if err != nil {
+		var err error
+		if t.tls, err = trusting(n.CA); err != nil {
 			return err
 		}
-		t.tls = &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
-		t.tls.RootCAs.AppendCertsFromPEM(text)
 	}
 	var due sync.Mutex
 	next := time.Now()

@@ -21,6 +21,7 @@ const (
 	evenRate       = 1000 // requests per second
 	evenConns      = 16
 	handshakeConns = 16
+	delayedConns   = 2000
 )
 
 // proxies measures a gateway beside other proxies, all in front of the same upstream.
@@ -62,6 +63,8 @@ func (w *world) proxies() group {
 
 			{"refuse-gateway", "pushes of 1 KB beyond the rate over TLS, refused by the gateway", w.refusing(scene{proxy: "gateway", spent: true})},
 			{"refuse-nginx", "by nginx", w.refusing(scene{proxy: "nginx", spent: true})},
+			{"refuse-delayed", "the same on 2,000 connections, beyond the gateway's budget of refusals", w.refusing(scene{proxy: "gateway", spent: true, delayed: true})},
+			{"refuse-paced-nginx", "by nginx, at the same 2,000 a second", w.refusing(scene{proxy: "nginx", spent: true, delayed: true})},
 			{"refuse-haproxy", "by HAProxy", w.refusing(scene{proxy: "haproxy", spent: true})},
 
 			{"parked-gateway", "polls over TLS that wait at the gateway", w.parked(scene{proxy: "gateway"})},
@@ -113,7 +116,8 @@ func (w *world) proxies() group {
 		times("CPU of a handshake, gateway / nginx", "handshake-gateway", "handshake-nginx", cpu, 1.3, 1.05),
 		times("CPU of a handshake with 1,000 custom domains, gateway / nginx", "handshake-domains-gateway", "handshake-domains-nginx", cpu, 1.05, 1.05),
 		single("CPU of a refusal, gateway, µs", "refuse-gateway", cpu, 50, 50),
-		times("CPU of a refusal, gateway / nginx", "refuse-gateway", "refuse-nginx", cpu, 0, 0),
+		times("CPU of a refusal, gateway / nginx", "refuse-gateway", "refuse-nginx", cpu, 2, 2),
+		times("CPU of a delayed refusal, gateway / nginx at the same rate", "refuse-delayed", "refuse-paced-nginx", cpu, 2, 2),
 		times("CPU of a refusal, gateway / HAProxy", "refuse-gateway", "refuse-haproxy", cpu, 0, 0),
 		times("bytes per parked poll, gateway / nginx", "parked-gateway", "parked-nginx", bytes, 1.32, 1),
 		times("the same, gateway / HAProxy", "parked-gateway", "parked-haproxy", bytes, 0, 0),
@@ -154,9 +158,13 @@ func releases() string {
 	return "Beside " + strings.Join(there, ", ") + "."
 }
 
-// tenants are the header lines with the credentials of two clusters on the plan `pro`: the rate of one is never reached,
-// that of the other is.
-type tenants struct{ busy, spent string }
+// tenants are the header lines with the credentials of clusters on the plan `pro`. The rate of busy is never reached, and that
+// of delayed is. So is that of spent's key, but its cluster's rate is so high that its refusals are never delayed.
+type tenants struct{ busy, spent, delayed string }
+
+// spendKeys limits a cluster's keys to one request.
+const spendKeys = `UPDATE queengate.api_keys SET max_req_per_sec = 0.00001, req_burst = 1
+	WHERE cluster_id = (SELECT id FROM queengate.clusters WHERE slug = $1)`
 
 // hire makes the tenants.
 func (w *world) hire(ctx context.Context) error {
@@ -165,7 +173,8 @@ func (w *world) hire(ctx context.Context) error {
 		into         *string
 	}{
 		{"busy", `{"max_req_per_sec":1000000,"req_burst":1000000,"max_msgs_per_sec":1000000,"msgs_burst":1000000,"max_parked_pops":10000}`, &w.tenants.busy},
-		{"spent", `{"max_req_per_sec":0.00001,"req_burst":1}`, &w.tenants.spent},
+		{"spent", `{"max_req_per_sec":1000000,"req_burst":1000000}`, &w.tenants.spent},
+		{"delayed", `{"max_req_per_sec":0.00001,"req_burst":1}`, &w.tenants.delayed},
 	} {
 		made, err := bootstrap.Bootstrap(ctx, w.db, bootstrap.Request{Tenant: t.slug, Cluster: t.slug, Plan: "pro", Cell: "local", Keys: bootstrap.DefaultKeys()})
 		if err != nil {
@@ -177,7 +186,8 @@ func (w *world) hire(ctx context.Context) error {
 		full := slices.IndexFunc(made.Keys, func(k bootstrap.Key) bool { return k.Name == "full" })
 		*t.into = "Authorization: Bearer " + string(made.Keys[full].Plaintext) + "\r\n"
 	}
-	return nil
+	_, err := w.db.Exec(ctx, spendKeys, "spent")
+	return err
 }
 
 // rivalTLS is what all of them can do: TLS 1.3 with X25519, every handshake in full.
@@ -233,7 +243,13 @@ func (w *world) refusing(s scene) func(context.Context, time.Duration) (sample, 
 		if _, _, err := c.do(request); err != nil {
 			return sample{}, err
 		}
-		return st.requests(ctx, min(d, 30*time.Second), refusedConns, 0, request, 429)
+		conns, perSecond := refusedConns, 0
+		if s.delayed {
+			if conns = delayedConns; s.proxy != "gateway" {
+				perSecond = delayedConns // the gateway answers each connection once a second
+			}
+		}
+		return st.requests(ctx, min(d, 30*time.Second), conns, perSecond, request, 429)
 	})
 }
 

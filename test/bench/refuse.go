@@ -39,12 +39,16 @@ func (w *world) refusals() group {
 
 const refusedConns = 16
 
-// exhaust leaves the second tenant without a request for longer than the bench takes.
+// exhaust leaves the second tenant without a request for longer than the bench takes. It limits the key, so that the
+// cluster's budget of refusals is large and none is delayed.
 func (w *world) exhaust(ctx context.Context) error {
 	if err := w.moveIn(ctx); err != nil {
 		return err
 	}
-	_, err := w.db.Exec(ctx, `SELECT queengate.set_limit_override(id, '{"max_req_per_sec":0.00001,"req_burst":1}') FROM queengate.clusters WHERE slug = 'noisy'`)
+	_, err := w.db.Exec(ctx, `SELECT queengate.set_limit_override(id, '{"max_req_per_sec":1000000,"req_burst":1000000}') FROM queengate.clusters WHERE slug = 'noisy'`)
+	if err == nil {
+		_, err = w.db.Exec(ctx, spendKeys, "noisy")
+	}
 	if err != nil {
 		return err
 	}

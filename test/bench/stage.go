@@ -20,6 +20,7 @@ type scene struct {
 	unmetered bool
 	separate  bool // the gateway uses an upstream connection per request, as the other proxies do
 	spent     bool // the tenant has no request left
+	delayed   bool // with spent: it is refused so often that the gateway delays its refusals
 	procs     int  // goroutines that the gateway runs at once; 0: as it likes
 
 	domains int // custom domains, each with its own certificate
@@ -66,6 +67,9 @@ func (w *world) build(ctx context.Context, s scene, st *stage) error {
 	tenant := w.tenants.busy
 	if s.spent {
 		tenant = w.tenants.spent
+	}
+	if s.delayed {
+		tenant = w.tenants.delayed
 	}
 	t := &target{w: w, tls: w.rivalTLS()}
 	if s.plain {
