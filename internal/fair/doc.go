@@ -1,6 +1,7 @@
 // Package fair divides scarce resources among tenants. Queue serves them by deficit round robin (Shreedhar and Varghese,
 // 1995), and Budget bounds what each may have queued. Places is a fair semaphore, Bytes a weighted one, and Scheduler shares
-// a resource whose cost is known only afterwards. Admission refuses work that would wait too long.
+// a resource whose cost is known only afterwards. Admission refuses work that would wait too long. Map is a cache or buffer
+// that evicts from its largest owner, which it finds with a Heap.
 //
 // # Terms
 //
@@ -20,5 +21,5 @@
 // Every operation is O(1), except that an item larger than a quantum takes one turn per quantum. In a steady state nothing
 // is allocated.
 //
-// Queue and Budget need the caller's lock. The other types are safe for concurrent use.
+// Queue, Budget, Map and Heap need the caller's lock. The other types are safe for concurrent use.
 package fair
