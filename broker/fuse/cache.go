@@ -1,28 +1,46 @@
 package fuse
 
 import (
-	"container/heap"
 	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/fair"
 )
 
-// cache is the cache of partitions' transaction ids. Fuser.mu guards it, and the links, pin and charge of its
+// cache is the cache of partitions' transaction ids. Fuser.mu guards it, and the links and charge of its
 // entries. The content of a pinned entry belongs to the write queue that pinned it, but the cache may evict its slices.
 type cache struct {
 	limit     int64
 	bytes     int64
 	entries   map[int64]*entry
-	root      entry // circular list of all entries; root.next is the most recently used
-	victims   victims
+	tenants   map[uuid.UUID]*tenantCache // those with entries
+	largest   fair.Heap[tenantCache]
+	outdated  fair.Heap[entry] // those with old ordered ids, by the bytes of these
+	unused    fair.Heap[entry] // the unpinned ones, by unusedAt
 	evictions uint64
 	fullAt    time.Time // when it last had to make room
 }
 
+// tenantCache is one tenant's part of the cache.
+type tenantCache struct {
+	id       uuid.UUID
+	bytes    int64
+	position int              // in cache.largest
+	root     entry            // circular list of its unpinned entries; root.next is the most recently used
+	victims  fair.Heap[entry] // all its entries, by their spare bytes and then by their tables
+}
+
 const (
-	// entryBytes is the memory charged for an entry without its ids. The struct and its slots in the map and the heap take
-	// about 320 bytes. They count twice, because the garbage collector gets as much headroom as there is memory with pointers.
+	// entryBytes is the memory charged for an entry without its ids. The struct and its slots in the map and the heaps take
+	// about 400 bytes. They count more, because the garbage collector gets as much headroom as there is memory with pointers.
 	entryBytes = 640
 	// An entry used this recently is not evicted, because it would only be loaded again.
 	keepFor = 5 * time.Second
+	// An entry of at most quickLoadIDs ids that has been idle for keepSmallFor is evicted for any tenant. Otherwise thousands of idle
+	// tenants could take the cache from the only busy one, to save a short read each.
+	quickLoadIDs = 4096
+	keepSmallFor = time.Minute
 	// A partition that did not fit is not loaded again for this long.
 	noRoomPause = 30 * time.Second
 	// After a failed load, pushes search the whole window for this long.
@@ -31,8 +49,27 @@ const (
 
 func (c *cache) init(limit int64) {
 	c.limit = limit
-	c.entries = make(map[int64]*entry)
-	c.root.next, c.root.prev = &c.root, &c.root
+	c.empty()
+}
+
+func (c *cache) empty() {
+	c.bytes, c.entries, c.tenants = 0, map[int64]*entry{}, map[uuid.UUID]*tenantCache{}
+	c.largest = fair.NewHeap(func(a, b *tenantCache) bool { return a.bytes > b.bytes }, func(t *tenantCache) *int { return &t.position })
+	c.outdated = fair.NewHeap(func(a, b *entry) bool { return a.usage.outdated > b.usage.outdated }, func(e *entry) *int { return &e.inOutdated })
+	c.unused = fair.NewHeap(func(a, b *entry) bool { return a.unusedAt.Before(b.unusedAt) }, func(e *entry) *int { return &e.inUnused })
+}
+
+// tenant finds or adds a tenant's part.
+func (c *cache) tenant(id uuid.UUID) *tenantCache {
+	t := c.tenants[id]
+	if t == nil {
+		t = &tenantCache{id: id, victims: fair.NewHeap(func(a, b *entry) bool {
+			return a.usage.spare > b.usage.spare || a.usage.spare == b.usage.spare && a.usage.tables > b.usage.tables
+		}, func(e *entry) *int { return &e.inVictims })}
+		t.root.next, t.root.prev = &t.root, &t.root
+		c.tenants[id] = t
+	}
+	return t
 }
 
 // attach pins the partition's entry to its write queue, and creates it if necessary. A partition without a dedup window
@@ -50,13 +87,12 @@ func (c *cache) attach(wq *writeQueue) {
 	e := c.entries[wq.part.ID]
 	if e == nil || e.uid != wq.part.UID {
 		c.forget(wq.part.ID) // a restored database has given the id to another partition
-		e = &entry{partition: wq.part.ID, uid: wq.part.UID, charge: entryBytes}
+		e = &entry{partition: wq.part.ID, uid: wq.part.UID, tenant: c.tenant(wq.part.Tenant)}
 		c.entries[e.partition] = e
-		c.bytes += e.charge
-		heap.Push(&c.victims, e)
-		e.linkBefore(c.root.next)
+		c.charge(e)
 	}
-	e.pinned = true
+	e.unlink()
+	c.unused.Remove(e)
 	wq.entry = e
 }
 
@@ -70,9 +106,13 @@ func (c *cache) release(e *entry, now time.Time) {
 		return
 	}
 	c.account(e, now)
-	e.pinned, e.usedAt = false, now
-	e.unlink()
-	e.linkBefore(c.root.next)
+	keep := e.window + skew
+	if e.ids <= quickLoadIDs {
+		keep = min(keep, keepSmallFor)
+	}
+	e.usedAt, e.unusedAt = now, now.Add(keep)
+	e.moveToFront()
+	c.unused.Set(e)
 	c.expire(now)
 }
 
@@ -83,7 +123,7 @@ func (c *cache) account(e *entry, now time.Time) bool {
 		return true
 	}
 	c.charge(e)
-	if c.makeRoom(now) {
+	if c.makeRoom(e.tenant, now) {
 		return true
 	}
 	e.reset(0)
@@ -97,32 +137,66 @@ func (c *cache) charge(e *entry) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if charge := entryBytes + e.bytes; charge != e.charge || e.tableBytes != e.usage.tables {
-		c.bytes += charge - e.charge
+		added := charge - e.charge
 		e.charge, e.usage = charge, e.usageLocked()
-		heap.Fix(&c.victims, e.index)
+		e.tenant.victims.Set(e)
+		c.chargeTenant(e.tenant, added)
+		if e.usage.outdated > 0 {
+			c.outdated.Set(e)
+		} else {
+			c.outdated.Remove(e)
+		}
 	}
 }
 
-// makeRoom evicts until the cache is within its limit, and reports whether it is. Spare slices go first, then idle
-// partitions, and then the oldest slices of the largest partition.
-func (c *cache) makeRoom(now time.Time) bool {
-	for oldest := c.root.prev; c.bytes > c.limit && len(c.victims) > 0; c.evictions++ {
+func (c *cache) chargeTenant(t *tenantCache, bytes int64) {
+	c.bytes, t.bytes = c.bytes+bytes, t.bytes+bytes
+	if t.bytes > 0 {
+		c.largest.Set(t)
+		return
+	}
+	c.largest.Remove(t)
+	delete(c.tenants, t.id)
+}
+
+// makeRoom evicts for a tenant until the cache is within its limit, and reports whether it is. What saves little work goes
+// first, whoever owns it. After that the tenant that holds the most pays.
+func (c *cache) makeRoom(forTenant *tenantCache, now time.Time) bool {
+	for ; c.bytes > c.limit && len(c.entries) > 0; c.evictions++ {
 		c.fullAt = now
-		for oldest.pinned {
-			oldest = oldest.prev
-		}
-		switch largest := c.victims[0]; {
-		case largest.usage.spare == 0 && oldest != &c.root && now.Sub(oldest.usedAt) >= keepFor:
-			oldest = oldest.prev
-			c.evictIdle(oldest.next)
-		case largest.usage.tables > 0:
-			largest.evictSlice()
-			c.charge(largest)
-		default:
+		if e := c.outdated.First(); e != nil {
+			c.evictSlice(e)
+		} else if e := c.unused.First(); e != nil && !now.Before(e.unusedAt) {
+			c.drop(e)
+		} else if !c.evictFrom(c.largest.First(), forTenant, now) {
 			return false
 		}
 	}
 	return true
+}
+
+// evictFrom frees some of t's memory, and reports whether it could. Spare slices go first, then idle partitions, and then the
+// oldest slices of its largest partition. Partitions in use are dropped only for a tenant that holds less.
+func (c *cache) evictFrom(t, forTenant *tenantCache, now time.Time) bool {
+	largest, oldest := t.victims.First(), t.root.prev
+	switch {
+	case largest.usage.spare == 0 && oldest != &t.root && now.Sub(oldest.usedAt) >= keepFor:
+		c.evictIdle(oldest)
+	case largest.usage.tables > 0:
+		c.evictSlice(largest)
+	case t.bytes <= forTenant.bytes:
+		return false
+	case oldest != &t.root:
+		c.drop(oldest)
+	default:
+		c.drop(largest)
+	}
+	return true
+}
+
+func (c *cache) evictSlice(e *entry) {
+	e.evictSlice()
+	c.charge(e)
 }
 
 // evictIdle drops an entry. One with many evicted ids is slow to load and small without its tables, so it first loses only
@@ -133,19 +207,17 @@ func (c *cache) evictIdle(e *entry) {
 		return
 	}
 	for e.usage.tables > 0 {
-		e.evictSlice()
-		c.charge(e)
+		c.evictSlice(e)
 	}
-	e.unlink()
-	e.linkBefore(c.root.next)
+	e.moveToFront()
 }
 
 // expire drops the oldest entries once all their ids have left the window. Checking two per release outpaces the one
 // entry that a release can add.
 func (c *cache) expire(now time.Time) {
 	for range 2 {
-		e := c.root.prev
-		if e == &c.root || e.pinned || now.Sub(e.usedAt) < e.window+skew {
+		e := c.unused.First()
+		if e == nil || now.Sub(e.usedAt) < e.window+skew {
 			return
 		}
 		c.drop(e)
@@ -155,8 +227,10 @@ func (c *cache) expire(now time.Time) {
 func (c *cache) drop(e *entry) {
 	e.unlink()
 	delete(c.entries, e.partition)
-	heap.Remove(&c.victims, e.index)
-	c.bytes -= e.charge
+	c.outdated.Remove(e)
+	c.unused.Remove(e)
+	e.tenant.victims.Remove(e)
+	c.chargeTenant(e.tenant, -e.charge)
 	e.dropped = true
 }
 
@@ -170,42 +244,20 @@ func (c *cache) clear() {
 	for _, e := range c.entries {
 		e.dropped = true
 	}
-	c.bytes, c.victims = 0, nil
-	clear(c.entries)
-	c.root.next, c.root.prev = &c.root, &c.root
+	c.empty()
 }
 
-func (e *entry) linkBefore(next *entry) {
-	e.next, e.prev = next, next.prev
+// moveToFront makes the entry the most recently used of its tenant.
+func (e *entry) moveToFront() {
+	e.unlink()
+	e.prev, e.next = &e.tenant.root, e.tenant.root.next
 	e.prev.next, e.next.prev = e, e
 }
 
-func (e *entry) unlink() { e.prev.next, e.next.prev = e.next, e.prev }
-
-// victims is a heap of all entries. Its first has the most spare bytes or, if none has any, the largest tables.
-type victims []*entry
-
-func (v victims) Len() int { return len(v) }
-
-func (v victims) Less(i, j int) bool {
-	a, b := &v[i].usage, &v[j].usage
-	return a.spare > b.spare || a.spare == b.spare && a.tables > b.tables
-}
-
-func (v victims) Swap(i, j int) {
-	v[i], v[j] = v[j], v[i]
-	v[i].index, v[j].index = i, j
-}
-
-func (v *victims) Push(x any) {
-	e := x.(*entry)
-	e.index, *v = len(*v), append(*v, e)
-}
-
-func (v *victims) Pop() any {
-	last := len(*v) - 1
-	e := (*v)[last]
-	(*v)[last] = nil
-	*v = (*v)[:last]
-	return e
+// unlink takes the entry out of its tenant's list, if it is there.
+func (e *entry) unlink() {
+	if e.next != nil {
+		e.prev.next, e.next.prev = e.next, e.prev
+		e.prev, e.next = nil, nil
+	}
 }

@@ -35,7 +35,7 @@ func (f *Fuser) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
 	if now.Before(e.notBefore) {
 		return false
 	}
-	if !e.complete && !f.cache.makeRoom(*now) {
+	if !e.complete && !f.cache.makeRoom(e.tenant, *now) {
 		e.notBefore, e.noRoom = now.Add(noRoomPause), true
 		return false
 	}

@@ -159,7 +159,11 @@ func (f *Fuser) noteOverflowLocked(s *search, e *entry, now time.Time) {
 	}
 	if now.Sub(f.warnedAt) >= overflowQuiet {
 		f.warnedAt = now
-		f.log.Warn("the dedup cache is too small, so pushes search the database; raise broker.dedup_cache_mb, "+
+		log := f.log
+		if t := f.cache.largest.First(); t != nil {
+			log = log.With("largest_tenant", t.id, "largest_tenant_bytes", t.bytes)
+		}
+		log.Warn("the dedup cache is too small, so pushes search the database; raise broker.dedup_cache_mb, "+
 			"shorten the queue's dedupWindowSeconds, or use generated or UUIDv7 transaction ids",
 			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(), "ids_read", s.hashes, "cache_bytes", max(0, f.cache.limit))
 	}

@@ -107,10 +107,11 @@ func (e *entry) newSliceLocked(at, offset int64) *slice {
 
 // usage describes the memory that evictions can free in an entry.
 type usage struct {
-	tables  int64 // bytes
-	spare   int64 // those of them whose eviction causes no more searches
-	evicted int64 // ids in evicted slices
-	next    int   // the slice to evict first, if tables is not zero
+	tables   int64 // bytes
+	spare    int64 // those of them whose eviction causes no more searches
+	outdated int64 // those of the spare ones that hold old ordered ids
+	evicted  int64 // ids in evicted slices
+	next     int   // the slice to evict first, if tables is not zero
 }
 
 // usageLocked measures the entry. Old ordered ids are spare. So are unordered ids once some are evicted, because every
@@ -130,8 +131,12 @@ func (e *entry) usageLocked() usage {
 	for i := len(e.slices) - 1; i >= 0; i-- {
 		switch s := &e.slices[i]; {
 		case s.evicted():
-		case s.ordered() && !e.needsAll && newest-s.newest >= keepOrdered.Milliseconds(), !s.ordered() && searches:
-			u.spare, u.next = u.spare+s.table.bytes(), i
+		case s.ordered() && !e.needsAll && newest-s.newest >= keepOrdered.Milliseconds():
+			u.spare, u.outdated, u.next = u.spare+s.table.bytes(), u.outdated+s.table.bytes(), i
+		case !s.ordered() && searches:
+			if u.spare += s.table.bytes(); u.outdated == 0 {
+				u.next = i
+			}
 		case u.spare == 0 && s.ordered() == (2*orderedBytes >= u.tables): // the kind that takes more memory
 			u.next = i
 		}

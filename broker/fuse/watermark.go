@@ -40,13 +40,15 @@ type entry struct {
 
 	// Guarded by Fuser.mu (see cache).
 	needsAll   bool // its ordered ids do not arrive in order, so none is spare
-	pinned     bool // a write queue is using it
 	dropped    bool // removed from the cache; it must not be used for another push
 	charge     int64
 	usage      usage // as of the last change of charge
-	index      int   // in cache.victims
+	tenant     *tenantCache
 	usedAt     time.Time
-	prev, next *entry
+	unusedAt   time.Time // from when any tenant may evict it
+	prev, next *entry    // nil while it is pinned, which means that a write queue is using it
+
+	inVictims, inOutdated, inUnused int // its positions in these heaps
 }
 
 // reset empties the entry, to be filled for window.
