@@ -76,7 +76,7 @@ func TestLeasesAreForgottenByReleaseByTimeAndForRoom(t *testing.T) {
 		t.Errorf("after one release: %v, a reader's copy %v", parts, before)
 	}
 	r.Release(two.String(), 2)
-	if _, parts := r.Get(two.String(), key.Tenant); parts != nil || len(r.shards[0].items) != 0 || r.shards[0].bytes != 0 {
+	if _, parts := r.Get(two.String(), key.Tenant); parts != nil || r.shards[0].Len() != 0 || r.shards[0].Size() != 0 {
 		t.Error("a lease without partitions is kept")
 	}
 	old, extended := uuid.New(), uuid.New()
@@ -93,8 +93,8 @@ func TestLeasesAreForgottenByReleaseByTimeAndForRoom(t *testing.T) {
 	for range 10 {
 		r.Grant(uuid.New(), key, time.Minute, []Delivered{a})
 	}
-	if r.shards[0].bytes > 1000 || len(r.shards[0].items) == 0 {
-		t.Errorf("%d bytes in %d leases, want at most 1000", r.shards[0].bytes, len(r.shards[0].items))
+	if r.shards[0].Size() > 1000 || r.shards[0].Len() == 0 {
+		t.Errorf("%d bytes in %d leases, want at most 1000", r.shards[0].Size(), r.shards[0].Len())
 	}
 }
 
@@ -113,5 +113,17 @@ func TestLeasesAreFoundAndForgottenInEveryShard(t *testing.T) {
 	}
 	if r.Forget(key); r.Len() != 0 {
 		t.Errorf("%d leases are left", r.Len())
+	}
+}
+
+func TestLeasesOfABusyTenantEvictOnlyItsOwn(t *testing.T) {
+	t.Parallel()
+	c, quiet, lease := NewLeases(10_000), park.Key{Tenant: uuid.New()}, uuid.New()
+	c.Grant(lease, quiet, time.Minute, []Delivered{span(0, "a")})
+	for range 100 {
+		c.Grant(uuid.New(), park.Key{}, time.Minute, []Delivered{span(0, "a")})
+	}
+	if _, parts := c.Get(lease.String(), quiet.Tenant); parts == nil || c.Len() > 100 {
+		t.Errorf("the quiet tenant's lease is %v, among %d", parts, c.Len())
 	}
 }

@@ -161,29 +161,25 @@ func (n *Names) entryLocked(k queueKey) *queueEntry {
 	return known
 }
 
-// evictLocked drops the partitions of the largest queue, so that it does not cost the others their entries. If that frees
-// too little, it drops the largest tenants.
+// evictLocked drops the partitions of the largest tenant's largest queue. If that frees too little, it drops the largest tenants.
 func (n *Names) evictLocked() {
-	largest := &queueEntry{}
-	for _, known := range n.queues {
-		if known.partitions.Len() > largest.partitions.Len() {
-			largest = known
-		}
-	}
-	if largest.partitions.Len() < minEviction {
-		n.evictTenantsLocked()
-		return
-	}
-	n.dropPartitionsLocked(largest)
-}
-
-func (n *Names) evictTenantsLocked() {
 	entries := map[uuid.UUID]int{}
 	for k, known := range n.queues {
 		entries[k.tenant] += known.partitions.Len() + 1
 	}
+	tenants := slices.SortedFunc(maps.Keys(entries), func(a, b uuid.UUID) int { return cmp.Compare(entries[b], entries[a]) })
+	largest := &queueEntry{}
+	for k, known := range n.queues {
+		if k.tenant == tenants[0] && known.partitions.Len() > largest.partitions.Len() {
+			largest = known
+		}
+	}
+	if largest.partitions.Len() >= minEviction {
+		n.dropPartitionsLocked(largest)
+		return
+	}
 	evicted := map[uuid.UUID]bool{}
-	for _, tenant := range slices.SortedFunc(maps.Keys(entries), func(a, b uuid.UUID) int { return cmp.Compare(entries[b], entries[a]) }) {
+	for _, tenant := range tenants {
 		evicted[tenant] = true
 		if n.partitions -= entries[tenant]; n.partitions <= maxKnownPartitions-minEviction {
 			break

@@ -114,3 +114,17 @@ func TestAQueueIsReadAgainWhenAPushFindsItRecreated(t *testing.T) {
 		t.Errorf("the queue was read %d times, want once per id", reads)
 	}
 }
+
+func TestTheLargestQueueStaysIfAnotherTenantHasMore(t *testing.T) {
+	t.Parallel()
+	n, small, large := NewNames(), uuid.New(), uuid.New()
+	for i := range minEviction {
+		n.Put(0, []store.Partition{{ID: 1, Tenant: small, QueueID: 1, Queue: "q", Name: strconv.Itoa(i)}})
+	}
+	for i := range maxKnownPartitions / 2 {
+		n.Put(0, []store.Partition{{ID: 2, Tenant: large, QueueID: 2, Queue: strconv.Itoa(i), Name: "a"}})
+	}
+	if _, ok := n.Target(small, "q", "0"); !ok {
+		t.Error("the smaller tenant's partitions were evicted")
+	}
+}

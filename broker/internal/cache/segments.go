@@ -8,15 +8,20 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/fair"
 )
 
-// Segments is an LRU cache of decoded segments, so that groups and redeliveries decompress and verify the same bytes
+// Segments is a cache of decoded segments, so that groups and redeliveries decompress and verify the same bytes
 // once. Segments are immutable, but ids and offsets can be reused after a failover or restore, so the key includes the
 // tenant and the database incarnation, and callers check a result with Segment.Is.
 type Segments struct {
-	mu sync.Mutex
-	*lru[SegmentKey, Segment]
+	mu       sync.Mutex
+	limit    int64
+	segments *fair.Map[uuid.UUID, SegmentKey, Segment]
 }
+
+// segmentIdleAfter is how long an unread segment is safe from the evictions of larger tenants. Most are never read again.
+const segmentIdleAfter = 10 * time.Second
 
 // SegmentKey is the position of a segment.
 type SegmentKey struct {
@@ -38,18 +43,18 @@ func (s Segment) Is(stored *store.StoredSegment) bool {
 
 // NewSegments returns a cache of at most limit bytes.
 func NewSegments(limit int64) *Segments {
-	return &Segments{lru: newLRU[SegmentKey, Segment](limit)}
+	return &Segments{limit: limit, segments: fair.NewMap[uuid.UUID, SegmentKey, Segment](limit, segmentIdleAfter)}
 }
 
 // Get returns the segment that is cached for a position.
 func (c *Segments) Get(k SegmentKey) Segment {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := c.get(k)
+	s := c.segments.Get(k)
 	if s == nil {
 		return Segment{}
 	}
-	c.touch(k)
+	c.segments.Touch(k)
 	s.used = time.Now()
 	return *s
 }
@@ -58,11 +63,11 @@ func (c *Segments) Get(k SegmentKey) Segment {
 func (c *Segments) Sweep(before time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for k, s := range c.oldestFirst {
+	for k, s := range c.segments.OldestFirst {
 		if !s.used.Before(before) {
 			break
 		}
-		c.remove(k)
+		c.segments.Remove(k)
 	}
 }
 
@@ -82,7 +87,7 @@ func (c *Segments) Open(tenant uuid.UUID, partition int64, s *store.StoredSegmen
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.put(k, Segment{r, s.CreatedAt, time.Now()}, size)
+	c.segments.Put(tenant, k, Segment{r, s.CreatedAt, time.Now()}, size)
 	return r, nil
 }
 
@@ -90,7 +95,7 @@ func (c *Segments) Open(tenant uuid.UUID, partition int64, s *store.StoredSegmen
 func (c *Segments) Clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.clear()
+	c.segments.Clear()
 }
 
 // readerBytes estimates what a reader holds: its frames and the bookkeeping of the cache.

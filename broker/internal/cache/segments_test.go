@@ -38,7 +38,7 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 			t.Errorf("%d: got %s, want %s", i, got, want)
 		}
 	}
-	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader == nil || c.bytes <= 0 {
+	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader == nil || c.segments.Size() <= 0 {
 		t.Error("the newer one is not kept")
 	}
 	if c.Get(SegmentKey{Life: 3, Partition: 7, Base: 0}).Reader != nil {
@@ -48,7 +48,7 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 		t.Error("a segment of no life is kept")
 	}
 	c.Clear()
-	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader != nil || c.bytes != 0 || c.order.Len() != 0 {
+	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader != nil || c.segments.Size() != 0 || c.segments.Len() != 0 {
 		t.Error("something is left after a clear")
 	}
 }
@@ -56,8 +56,8 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 func TestACacheOfNothingKeepsNothing(t *testing.T) {
 	t.Parallel()
 	c := NewSegments(-1)
-	if _, err := c.Open(uuid.Nil, 7, stored(1, "x")); err != nil || c.bytes != 0 {
-		t.Errorf("got %d bytes, %v", c.bytes, err)
+	if _, err := c.Open(uuid.Nil, 7, stored(1, "x")); err != nil || c.segments.Size() != 0 {
+		t.Errorf("got %d bytes, %v", c.segments.Size(), err)
 	}
 }
 
@@ -78,8 +78,23 @@ func TestSegmentsThatNobodyReadsAreForgotten(t *testing.T) {
 			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}).Reader != nil, c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}).Reader != nil)
 		}
 		c.Sweep(time.Now().Add(time.Second))
-		if len(c.items) != 0 || c.bytes != 0 {
-			t.Errorf("%d segments of %d bytes are left", len(c.items), c.bytes)
+		if c.segments.Len() != 0 || c.segments.Size() != 0 {
+			t.Errorf("%d segments of %d bytes are left", c.segments.Len(), c.segments.Size())
+		}
+	})
+}
+
+func TestSegmentsOfABusyTenantEvictOnlyItsOwn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, quiet := NewSegments(10_000), uuid.New()
+		for partition, tenant := range append([]uuid.UUID{quiet}, make([]uuid.UUID, 100)...) {
+			if _, err := c.Open(tenant, int64(partition), stored(1, "x")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if c.Get(SegmentKey{Tenant: quiet, Life: 1}).Reader == nil || c.Get(SegmentKey{Life: 1, Partition: 1}).Reader != nil {
+			t.Error("want the quiet tenant's segment, and not the busy tenant's first")
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/wire"
@@ -64,8 +65,17 @@ type Recorder struct {
 
 type shard struct {
 	mu     sync.Mutex // guards queues
-	queues map[queueKey]*store.Activity
-	_      [40]byte // shards do not share cache lines
+	queues *fair.Map[uuid.UUID, queueKey, store.Activity]
+	_      [48]byte // shards do not share cache lines
+}
+
+// take empties the shard and returns its counters.
+func (s *shard) take() *fair.Map[uuid.UUID, queueKey, store.Activity] {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	taken := s.queues
+	s.queues = fair.NewMap[uuid.UUID, queueKey, store.Activity](maxRows/shardCount, 0)
+	return taken
 }
 
 const (
@@ -73,8 +83,8 @@ const (
 	writeTimeout = 5 * time.Second
 	// Interval is the width of a bucket.
 	Interval = time.Minute
-	// maxRows limits both the queues per minute and the unwritten rows, at about 250 bytes each. Beyond it, new queues and
-	// the oldest minutes are dropped and counted in Lost.
+	// maxRows limits both the queues per minute and the unwritten rows, at about 250 bytes each. Beyond it, queues of the
+	// largest tenant and the oldest minutes are dropped and counted in Lost.
 	maxRows = 100_000
 	// shutdownTimeout bounds the last write of a broker that stops.
 	shutdownTimeout = 2 * time.Second
@@ -88,7 +98,7 @@ func New(hostname string, deps Deps) *Recorder {
 		seed:   maphash.MakeSeed(), since: time.Now(), parked: map[queueKey]int{},
 	}
 	for i := range h.shards {
-		h.shards[i].queues = map[queueKey]*store.Activity{}
+		h.shards[i].take()
 	}
 	return h
 }
@@ -99,16 +109,11 @@ func (h *Recorder) Add(tenant uuid.UUID, queue string, a store.Activity) {
 	s := &h.shards[maphash.Comparable(h.seed, k)%shardCount]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sum := s.queues[k]
-	if sum == nil {
-		if len(s.queues) >= maxRows/shardCount {
-			h.Lost.Add(1)
-			return
-		}
-		sum = new(store.Activity)
-		s.queues[k] = sum
+	if sum := s.queues.Get(k); sum != nil {
+		sum.Add(&a)
+	} else if _, full := s.queues.Add(tenant, k, a); full {
+		h.Lost.Add(1)
 	}
-	sum.Add(&a)
 }
 
 // Pushed counts what a request stored on a queue. One that names several queues or partitions counts for each.
@@ -231,14 +236,7 @@ func (h *Recorder) takeMinuteLocked(now time.Time) *store.Minute {
 	m := &store.Minute{Bucket: bucket}
 	at := map[queueKey]int{}
 	for i := range h.shards {
-		s := &h.shards[i]
-		s.mu.Lock()
-		var taken map[queueKey]*store.Activity
-		if n := len(s.queues); n > 0 {
-			taken, s.queues = s.queues, make(map[queueKey]*store.Activity, n)
-		}
-		s.mu.Unlock()
-		for k, a := range taken {
+		for k, a := range h.shards[i].take().OldestFirst {
 			at[k] = len(m.Queues)
 			m.Queues = append(m.Queues, store.QueueMinute{Tenant: k.tenant, Queue: k.name, Activity: *a, Parked: -1})
 		}

@@ -2,6 +2,7 @@ package history
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -24,14 +25,19 @@ func TestHistoryIsBoundedAndNamesNoMinuteTwice(t *testing.T) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	tenant := uuid.New()
-	for i := range maxRows + 5000 {
+	for i := range maxRows + 20_000 {
 		h.Add(tenant, fmt.Sprint(i), store.Activity{PushMessages: 1})
 	}
 	if h.Lost.Load() == 0 {
 		t.Error("nothing was given up")
 	}
+	quiet := uuid.New()
+	h.Add(quiet, "q", store.Activity{PushMessages: 1})
 	now := time.Now()
 	first := h.takeMinuteLocked(now)
+	if !slices.ContainsFunc(first.Queues, func(q store.QueueMinute) bool { return q.Tenant == quiet && q.PushMessages == 1 }) {
+		t.Error("the quiet tenant's queue is not recorded")
+	}
 	if n := len(first.Queues); n > maxRows {
 		t.Errorf("%d rows", n)
 	}

@@ -3,43 +3,47 @@ package kafka
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 
-// maxCachedTopics bounds a topicCache, which evicts an arbitrary entry when it is full.
-const maxCachedTopics = 50_000
+const (
+	maxCachedTopics = 50_000
+	// topicIdleAfter is the age from which a full topicCache evicts an entry for any tenant. It also has those of deleted queues.
+	topicIdleAfter = time.Minute
+)
 
 // topicCache remembers topics by the id of their queue. An entry can only be behind, never wrong: partition counts grow,
 // and a queue that is created again has another id. Safe for concurrent use.
 type topicCache struct {
 	mu     sync.RWMutex
-	topics map[uuid.UUID]kafkawire.Topic
+	topics *fair.Map[uuid.UUID, uuid.UUID, kafkawire.Topic] // by tenant and queue; nil before the first put
 }
 
 func (c *topicCache) get(queue uuid.UUID) kafkawire.Topic {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.topics[queue]
+	if c.topics != nil {
+		if t := c.topics.Get(queue); t != nil {
+			return *t
+		}
+	}
+	return kafkawire.Topic{}
 }
 
-func (c *topicCache) put(queue uuid.UUID, t kafkawire.Topic) {
+func (c *topicCache) put(tenant, queue uuid.UUID, t kafkawire.Topic) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.topics == nil {
-		c.topics = map[uuid.UUID]kafkawire.Topic{}
+		c.topics = fair.NewMap[uuid.UUID, uuid.UUID, kafkawire.Topic](maxCachedTopics, topicIdleAfter)
 	}
-	if len(c.topics) >= maxCachedTopics {
-		for other := range c.topics {
-			delete(c.topics, other)
-			break
-		}
-	}
-	c.topics[queue] = t
+	c.topics.Put(tenant, queue, t, 1)
 }
 
 // partitionCounts maps topics to numbers of partitions.
@@ -83,7 +87,7 @@ func (api *API) lookUp(x *httpapi.Exchange, counts partitionCounts, use bool) er
 	topics, err := api.DB.KafkaTopics(ctx, x.Caller.Tenant, missed)
 	for _, t := range topics {
 		if id, ok := queues[t.Name]; ok {
-			api.topics.put(id, t)
+			api.topics.put(x.Caller.Tenant, id, t)
 		} else {
 			api.ForgetQueue(x.Caller.Tenant, t.Name) // another broker has just created it
 		}

@@ -2,15 +2,17 @@ package lease
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/wait"
 )
 
 const (
-	// maxOrphans bounds the lookups that a broker keeps. Further leases expire.
+	// maxOrphans bounds the lookups that a broker keeps. Beyond it, leases of the tenant with the most expire.
 	maxOrphans = 8192
 	// orphanSearches is how often a lease is looked up, once a second while the database responds. Once would not do, because its
 	// claim may still be running, and its release may fail.
@@ -23,8 +25,8 @@ type Orphans struct {
 	Find    func(context.Context, []Lookup) ([]*Held, error)
 	Release func(h *Held, unordered bool) // called concurrently, so that releases can share a commit
 
-	mu      sync.Mutex // guards pending
-	pending []orphan   // oldest first
+	mu      sync.Mutex                              // guards pending
+	pending *fair.Map[uuid.UUID, *orphan, struct{}] // nil before the first Add
 }
 
 type orphan struct {
@@ -36,15 +38,16 @@ type orphan struct {
 func (o *Orphans) Add(l Lookup) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.pending) < maxOrphans {
-		o.pending = append(o.pending, orphan{Lookup: l})
+	if o.pending == nil {
+		o.pending = fair.NewMap[uuid.UUID, *orphan, struct{}](maxOrphans, 0)
 	}
+	o.pending.Add(l.Tenant, &orphan{Lookup: l}, struct{}{})
 }
 
 // Run releases the recorded leases until ctx ends. Without any, it sends no statement.
 func (o *Orphans) Run(ctx context.Context) error {
 	for range wait.Every(ctx, time.Second) {
-		lookups := o.lookups()
+		searched, lookups := o.lookups()
 		if len(lookups) == 0 {
 			continue
 		}
@@ -59,27 +62,31 @@ func (o *Orphans) Run(ctx context.Context) error {
 			}
 		}
 		releases.Wait()
-		o.countSearch(len(lookups))
+		o.countSearch(searched)
 	}
 	return nil
 }
 
-func (o *Orphans) lookups() (all []Lookup) {
+func (o *Orphans) lookups() (orphans []*orphan, all []Lookup) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, p := range o.pending {
-		p.Arrived = time.Now()
-		all = append(all, p.Lookup)
+	if o.pending == nil {
+		return nil, nil
 	}
-	return all
+	for p := range o.pending.OldestFirst {
+		p.Arrived = time.Now()
+		orphans, all = append(orphans, p), append(all, p.Lookup)
+	}
+	return orphans, all
 }
 
-// countSearch counts a search for the oldest n leases, and forgets those that have had their last.
-func (o *Orphans) countSearch(n int) {
+// countSearch counts a search for each lease, and forgets those that have had their last.
+func (o *Orphans) countSearch(searched []*orphan) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for i := range n {
-		o.pending[i].searches++
+	for _, p := range searched {
+		if p.searches++; p.searches == orphanSearches {
+			o.pending.Remove(p)
+		}
 	}
-	o.pending = slices.DeleteFunc(o.pending, func(p orphan) bool { return p.searches == orphanSearches })
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/google/uuid"
 )
 
 // The lease becomes visible five seconds after an outage of a minute. The other claims never committed.
@@ -38,4 +40,17 @@ func TestOrphansOutlastAnOutageAndAreThenForgotten(t *testing.T) {
 			t.Errorf("%v; %d releases after %d lookups, want 1 after %d", err, released.Load(), lookedUp.Load(), maxOrphans*orphanSearches)
 		}
 	})
+}
+
+func TestOrphansOfABusyTenantLeaveRoomForOthers(t *testing.T) {
+	t.Parallel()
+	var o Orphans
+	for range maxOrphans {
+		o.Add(Lookup{})
+	}
+	quiet := uuid.New()
+	o.Add(Lookup{Tenant: quiet})
+	if _, all := o.lookups(); len(all) != maxOrphans || all[len(all)-1].Tenant != quiet {
+		t.Errorf("%d lookups, the last for %v", len(all), all[len(all)-1].Tenant)
+	}
 }
