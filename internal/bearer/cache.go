@@ -3,76 +3,66 @@ package bearer
 import (
 	"fmt"
 	"hash/maphash"
-	"sync/atomic"
+	"math/bits"
+	"sync"
 	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/fair"
 )
 
-// Cache remembers what verified tokens state: an open table of two-way sets that is bounded by construction, takes no lock
-// and forgets by overwriting. It is keyed by the whole token; the seed of the hash is secret and new in each process, so
-// nobody can aim at a set. It holds at most its number of tokens, each of MaxTokenBytes at most, and never decides: a
-// token that is found may have ended.
+// Cache holds the claims of verified tokens, each of at most MaxTokenBytes. When it is full, the tenant with the most tokens
+// loses its oldest. The caller must check whether a cached token has expired.
 type Cache[T any] struct {
-	seed  maphash.Seed
-	slots []atomic.Pointer[remembered[T]]
+	seed maphash.Seed // secret, so that nobody can choose tokens that collide
+
+	mu     sync.RWMutex                            // guards all below
+	tokens *fair.Map[uuid.UUID, uint64, cached[T]] // by hash, because a string key would copy the token for every lookup
+	swept  time.Time
 }
 
-type remembered[T any] struct {
+type cached[T any] struct {
 	token string
 	ends  time.Time // zero: never
 	value T
 }
 
-// maxCached bounds a cache's slots.
-const maxCached = 1 << 24
+const (
+	maxCached     = 1 << 24
+	sweepInterval = 30 * time.Second
+	// A full cache evicts a token of this age for any tenant, because it may be valid for long after its last use.
+	cachedIdleAfter = 2 * time.Minute
+)
 
 // NewCache returns a cache of size tokens, 2 or more, rounded up to a power of two.
 func NewCache[T any](size int) (*Cache[T], error) {
 	if size < 2 || size > maxCached {
 		return nil, fmt.Errorf("remembered tokens = %d: want 2..%d", size, maxCached)
 	}
-	n := 2
-	for n < size {
-		n *= 2
-	}
-	return &Cache[T]{seed: maphash.MakeSeed(), slots: make([]atomic.Pointer[remembered[T]], n)}, nil
+	limit := int64(1) << bits.Len(uint(size-1))
+	return &Cache[T]{seed: maphash.MakeSeed(), tokens: fair.NewMap[uuid.UUID, uint64, cached[T]](limit, cachedIdleAfter)}, nil
 }
 
-func (c *Cache[T]) set(hash uint64) (first, second *atomic.Pointer[remembered[T]]) {
-	i := hash & uint64(len(c.slots)-1)
-	return &c.slots[i], &c.slots[i^1]
-}
-
-// Get returns what is remembered of a token, nil for nothing. The value is shared and must not be changed.
+// Get returns the value of a token, or nil. The value is shared and must not be changed.
 func (c *Cache[T]) Get(token []byte) *T {
-	first, second := c.set(maphash.Bytes(c.seed, token))
-	if r := first.Load(); r != nil && r.token == string(token) {
-		return &r.value
-	}
-	if r := second.Load(); r != nil && r.token == string(token) {
-		return &r.value
+	hash := maphash.Bytes(c.seed, token)
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if e := c.tokens.Get(hash); e != nil && e.token == string(token) {
+		return &e.value
 	}
 	return nil
 }
 
-// Put remembers a token until ends, or for good when that is zero: in place of what is remembered of it, in the freer way
-// of its set, else in place of the token that ends first.
-func (c *Cache[T]) Put(token string, ends time.Time, value T) {
-	r := &remembered[T]{token, ends, value}
-	first, second := c.set(maphash.String(c.seed, token))
-	a, b := first.Load(), second.Load()
-	switch {
-	case a == nil || a.token == token:
-		first.Store(r)
-	case b == nil || b.token == token:
-		second.Store(r)
-	case endsBefore(a.ends, b.ends):
-		first.Store(r)
-	default:
-		second.Store(r)
+// Put caches a tenant's token until ends, or without a time limit if that is zero.
+func (c *Cache[T]) Put(tenant uuid.UUID, token string, value T, now, ends time.Time) {
+	hash := maphash.String(c.seed, token)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now.Sub(c.swept) >= sweepInterval {
+		c.swept = now
+		c.tokens.RemoveIf(func(e *cached[T]) bool { return !e.ends.IsZero() && !now.Before(e.ends) })
 	}
+	c.tokens.Put(tenant, hash, cached[T]{token, ends, value}, 1)
 }
-
-func endsBefore(a, b time.Time) bool { return !a.IsZero() && (b.IsZero() || a.Before(b)) }
-
-// Len returns how many tokens the cache can hold.
-func (c *Cache[T]) Len() int { return len(c.slots) }

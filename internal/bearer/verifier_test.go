@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/google/uuid"
 )
 
 // algorithms are all that the library can sign with and we know of.
@@ -365,14 +366,15 @@ func TestCredentials(t *testing.T) {
 func TestCacheIsBounded(t *testing.T) {
 	t.Parallel()
 	c, err := NewCache[int](5)
-	if err != nil || c.Len() != 8 {
-		t.Fatalf("%d places for 5, want 8 (%v)", c.Len(), err)
+	if err != nil {
+		t.Fatal(err)
 	}
+	c.Put(uuid.New(), "of a quiet tenant", -1, now, now.Add(time.Second))
 	name := func(i int) string { return fmt.Sprint("token ", i) }
 	for i := range 1000 {
-		c.Put(name(i), now.Add(time.Duration(i)*time.Second), i)
+		c.Put(uuid.Nil, name(i), i, now, now.Add(time.Hour))
 		if got := c.Get([]byte(name(i))); got == nil || *got != i {
-			t.Fatalf("token %d, which ends last, is not remembered", i)
+			t.Fatalf("token %d is not remembered", i)
 		}
 	}
 	held := 0
@@ -384,8 +386,8 @@ func TestCacheIsBounded(t *testing.T) {
 			}
 		}
 	}
-	if held == 0 || held > 8 {
-		t.Errorf("%d tokens are held", held)
+	if held != 7 || c.Get([]byte("of a quiet tenant")) == nil {
+		t.Errorf("%d tokens are held, want 7 and the quiet tenant's", held)
 	}
 	for _, size := range []int{-1, 1, maxCached + 1} {
 		if _, err := NewCache[int](size); err == nil {
@@ -394,21 +396,21 @@ func TestCacheIsBounded(t *testing.T) {
 	}
 }
 
-func TestCacheReplacesATokenInPlace(t *testing.T) {
+func TestCacheReplacesATokenInPlaceAndDropsExpiredOnes(t *testing.T) {
 	t.Parallel()
 	c, err := NewCache[int](2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Put("a", time.Time{}, 1) // ends never
-	c.Put("b", now, 1)
-	c.Put("b", now, 2)
+	c.Put(uuid.Nil, "a", 1, now, time.Time{}) // ends never
+	c.Put(uuid.Nil, "b", 1, now, now)
+	c.Put(uuid.Nil, "b", 2, now, now)
 	if a, b := c.Get([]byte("a")), c.Get([]byte("b")); a == nil || b == nil || *b != 2 {
 		t.Fatalf("a %v, b %v", a, b)
 	}
-	c.Put("c", now, 3)
+	c.Put(uuid.Nil, "c", 3, now.Add(sweepInterval), time.Time{})
 	if c.Get([]byte("a")) == nil || c.Get([]byte("b")) != nil {
-		t.Error("the token that ends first did not give way")
+		t.Error("want the expired token to be dropped, and the other kept")
 	}
 }
 

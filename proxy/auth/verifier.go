@@ -207,7 +207,11 @@ func (v *Verifier) verifyToken(snap *plans.Snapshot, credential []byte, r *Reque
 		if s, err = v.parseToken(snap, token, r); err != nil {
 			return Principal{}, wire.Wrap(wire.Unauthorized, fmt.Errorf("verify token: %w", err))
 		}
-		v.sessions.Put(token, s.principal.Ends, *s)
+		var owner uuid.UUID // our own tokens are valid on any tenant's host, so they must not count as that tenant's
+		if s.principal.Foreign != nil {
+			owner = r.Tenant
+		}
+		v.sessions.Put(owner, token, *s, r.Now, s.principal.Ends)
 	}
 	// Time and revocation are judged on every use; only the signature and the shape of the claims are remembered. The
 	// comparisons are those of the parser, so that the first use and the next agree.

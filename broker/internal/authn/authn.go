@@ -42,17 +42,29 @@ type Config struct {
 // Verifier turns a request's credentials into an identity.
 type Verifier struct {
 	cfg     Config
-	cache   tokenCache
+	cache   *bearer.Cache[wire.CellClaims] // of gateway tokens
 	weights *fair.Weights[uuid.UUID]
 	jwt     *jwtVerifier // nil without JWT
 }
 
+// maxGatewayTokens limits the cache of gateway tokens, at about 1 KB each. A gateway has a token per cluster, access level and
+// principal.
+const maxGatewayTokens = 65536
+
 // maxCachedTokens limits the cache of clients' verified tokens.
 const maxCachedTokens = 16384
 
+func newCache[T any](size int) *bearer.Cache[T] {
+	cache, err := bearer.NewCache[T](size)
+	if err != nil {
+		panic(err) // the size is a valid constant
+	}
+	return cache
+}
+
 // NewVerifier returns a verifier that records the scheduling weight from each gateway token in weights.
 func NewVerifier(cfg Config, weights *fair.Weights[uuid.UUID]) *Verifier {
-	v := &Verifier{weights: weights, cfg: cfg}
+	v := &Verifier{weights: weights, cfg: cfg, cache: newCache[wire.CellClaims](maxGatewayTokens)}
 	if cfg.JWT != nil {
 		v.jwt = newJWTVerifier(cfg.JWT, cfg.DefaultTenant)
 	}
@@ -143,7 +155,8 @@ func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellCla
 	if err != nil {
 		return wire.CellClaims{}, err
 	}
-	if c := v.cache.get(credential, now); c != nil {
+	// The cache grants no clock-skew leeway, so an expired token is verified on every use.
+	if c := v.cache.Get(credential); c != nil && now.Before(c.Expires) {
 		return *c, nil
 	}
 	if len(credential) > bearer.MaxTokenBytes {
@@ -159,7 +172,7 @@ func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellCla
 		}
 		return wire.CellClaims{}, e
 	}
-	v.cache.put(token, c, now)
+	v.cache.Put(c.Tenant, token, c, now, c.Expires)
 	v.weights.Set(c.Tenant, weightOf(&c))
 	return c, nil
 }

@@ -62,11 +62,7 @@ type jwtVerifier struct {
 }
 
 func newJWTVerifier(cfg *JWT, tenant uuid.UUID) *jwtVerifier {
-	cache, err := bearer.NewCache[client](maxCachedTokens)
-	if err != nil {
-		panic(err) // the size is a valid constant
-	}
-	c := &jwtVerifier{cfg: cfg, tenant: tenant, grants: map[string]grants{}, cache: cache}
+	c := &jwtVerifier{cfg: cfg, tenant: tenant, grants: map[string]grants{}, cache: newCache[client](maxCachedTokens)}
 	for _, r := range cfg.Roles {
 		if r.Word != "" {
 			c.grants[r.Word] |= grantsOf(r.Access)
@@ -164,7 +160,7 @@ func (c *jwtVerifier) verify(credential []byte, now time.Time) (*client, error) 
 		return nil, tokenError(bearer.Refuse(bearer.BadClaims, err))
 	}
 	who.grants = c.grantsOf(claims)
-	c.cache.Put(token, who.expires, who)
+	c.cache.Put(c.tenant, token, who, now, who.expires)
 	return &who, nil
 }
 

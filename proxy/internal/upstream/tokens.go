@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -46,12 +47,12 @@ type Tokens struct {
 
 	// mu guards what follows.
 	mu    sync.RWMutex
-	byKey map[tokenKey]*Token
+	byKey *fair.Map[uuid.UUID, tokenKey, *Token]
 	swept time.Time // time of the last sweep
 }
 
 // Cache limits, needed because a tenant's issuer can create any number of subjects. From sweepTokens entries on, stale
-// tokens are swept once per sweepInterval. Beyond maxTokens, new tokens are not cached.
+// tokens are swept once per sweepInterval. Beyond maxTokens, the cluster with the most loses its oldest.
 const (
 	sweepTokens   = 4096
 	maxTokens     = 65536
@@ -60,7 +61,7 @@ const (
 
 // NewTokens returns a cache of tokens signed with key.
 func NewTokens(key ed25519.PrivateKey) *Tokens {
-	return &Tokens{Lineage: func() string { return "" }, key: key, byKey: map[tokenKey]*Token{}}
+	return &Tokens{Lineage: func() string { return "" }, key: key, byKey: fair.NewMap[uuid.UUID, tokenKey, *Token](maxTokens, 0)}
 }
 
 // Get returns a token for the cluster's tenant and limits, the subject and the access level. A plan change creates a new
@@ -68,11 +69,13 @@ func NewTokens(key ed25519.PrivateKey) *Tokens {
 func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withholdPayloads bool, now time.Time) (*Token, error) {
 	key := tokenKey{c.ID, access, subject, withholdPayloads}
 	t.mu.RLock()
-	tok := t.byKey[key]
+	cached := t.byKey.Get(key)
 	t.mu.RUnlock()
 	lineage := t.Lineage()
-	if tok != nil && tok.cluster == c && tok.lineage == lineage && now.Before(tok.renew) {
-		return tok, nil
+	if cached != nil {
+		if tok := *cached; tok.cluster == c && tok.lineage == lineage && now.Before(tok.renew) {
+			return tok, nil
+		}
 	}
 	claims := wire.CellClaims{
 		Subject: subject, Tenant: c.BrokerTenant, Cluster: c.Slug, Access: access, WithholdPayloads: withholdPayloads, Expires: now.Add(tokenLife),
@@ -96,20 +99,14 @@ func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withh
 		return nil, fmt.Errorf("sign for cell %s: %w", c.Cell, err)
 	}
 	lines := fmt.Appendf(nil, "Authorization: Bearer %s\r\n%s: %s\r\n", signed, wire.HeaderTenant, c.BrokerTenant)
-	tok = &Token{cluster: c, Headers: lines, renew: now.Add(tokenRenew), lineage: lineage}
+	tok := &Token{cluster: c, Headers: lines, renew: now.Add(tokenRenew), lineage: lineage}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.byKey) >= sweepTokens && now.Sub(t.swept) >= sweepInterval {
+	if t.byKey.Len() >= sweepTokens && now.Sub(t.swept) >= sweepInterval {
 		t.swept = now
-		for key, old := range t.byKey {
-			if now.After(old.renew) {
-				delete(t.byKey, key)
-			}
-		}
+		t.byKey.RemoveIf(func(old **Token) bool { return now.After((*old).renew) })
 	}
-	if _, known := t.byKey[key]; known || len(t.byKey) < maxTokens {
-		t.byKey[key] = tok
-	}
+	t.byKey.Put(c.ID, key, tok, 1)
 	return tok, nil
 }
 

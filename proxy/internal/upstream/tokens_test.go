@@ -93,10 +93,14 @@ func TestCellTokensAreBounded(t *testing.T) {
 		if tok, err := tokens.Get(c, wire.AccessReadWrite, subject, false, at); err != nil || tok == nil {
 			t.Fatalf("%s: %v", subject, err)
 		}
-		return len(tokens.byKey)
+		return tokens.byKey.Len()
 	}
 	for i := range maxTokens {
-		tokens.byKey[tokenKey{subject: strconv.Itoa(i)}] = &Token{renew: now.Add(tokenRenew)}
+		tokens.byKey.Put(uuid.Nil, tokenKey{subject: strconv.Itoa(i)}, &Token{renew: now.Add(tokenRenew)}, 1)
+	}
+	first, _ := tokens.Get(c, wire.AccessReadWrite, "first", false, now)
+	if again, err := tokens.Get(c, wire.AccessReadWrite, "first", false, now); err != nil || again != first {
+		t.Errorf("the token is signed again because another cluster has filled the cache: %v", err)
 	}
 	if n := mint("one more", now); n != maxTokens {
 		t.Errorf("%d tokens are remembered", n)
