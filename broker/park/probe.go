@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/google/uuid"
 )
 
 // probeSet holds the queues that may have a leased or an unknown partition. Suspects and Strangers run every second, and visit
@@ -44,4 +46,15 @@ func (set *probeSet) each(f func(*queueState)) {
 		b.setProbedLocked(keep)
 		b.mu.Unlock()
 	}
+}
+
+// tenants counts the tenants of the set's queues.
+func (set *probeSet) tenants() int {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	all := map[uuid.UUID]struct{}{}
+	for b := range set.queues {
+		all[b.key.tenant] = struct{}{}
+	}
+	return len(all)
 }

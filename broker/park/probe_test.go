@@ -1,6 +1,7 @@
 package park
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -47,6 +48,24 @@ func TestAProbeFromBeforeAReloadIsIgnored(t *testing.T) {
 		reg.Probed(s, &Pending{Partition: 1, Last: 1, VisibleAt: time.Now().Add(time.Hour)})
 		if p.Wait(time.Now().Add(time.Minute), nil) != Ready {
 			t.Error("the partition waits for the time that the old probe reported")
+		}
+	})
+}
+
+func TestTenantsShareTheProbesOfARound(t *testing.T) {
+	bubble(t, func(t *testing.T, reg *Registry) {
+		lease := func(k Key, partition int64) {
+			reg.Join(k, Pin{}).Ring().Seed(Pending{Partition: partition, Last: 1, LeasedUntil: time.Now().Add(time.Minute)})
+		}
+		for partition := range int64(100) {
+			lease(key, partition+2)
+		}
+		lease(Key{Tenant: uuid.New(), Queue: "q"}, 1)
+		for range 100 { // queues are visited in random order
+			found := reg.Suspects(10)
+			if len(found) != 10 || !slices.ContainsFunc(found, func(s Suspect) bool { return s.Partition == 1 }) {
+				t.Fatalf("want 10 suspects with the quiet tenant's, got %v", found)
+			}
 		}
 	})
 }

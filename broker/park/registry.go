@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/small"
 )
 
@@ -42,23 +43,24 @@ type queueState struct {
 
 // Registry holds the ready sets and waiters of all queues on a broker.
 type Registry struct {
-	timers     timerHeap
-	probes     probeSet
-	draining   atomic.Bool
-	waiting    atomic.Int64
-	maxWaiting int64
-	wakes      atomic.Int64
-	seq        atomic.Uint64
+	timers   timerHeap
+	probes   probeSet
+	draining atomic.Bool
+	waits    waitLimit
+	wakes    atomic.Int64
+	seq      atomic.Uint64
 
 	mu       sync.RWMutex // guards the fields below; locked before a queueState's mutex
 	queues   map[queueKey]*queueState
 	scopesOf map[queueKey][]queueKey // the scopes of each queue; the slices are replaced, never modified
 }
 
-// New returns an empty registry that parks at most maxWaiting polls at once.
+// New returns an empty registry that parks at most maxWaiting polls at once. Beyond that, a wait of the tenant with the
+// most ends with Full.
 func New(maxWaiting int) *Registry {
 	return &Registry{
-		maxWaiting: int64(maxWaiting), queues: map[queueKey]*queueState{}, scopesOf: map[queueKey][]queueKey{},
+		waits:  waitLimit{max: int64(maxWaiting), displaceable: fair.NewMap[uuid.UUID, waiter, struct{}](fair.NoLimit, 0)},
+		queues: map[queueKey]*queueState{}, scopesOf: map[queueKey][]queueKey{},
 		probes: probeSet{queues: map[*queueState]struct{}{}},
 	}
 }
@@ -271,19 +273,21 @@ const ownLeaseGrace = 2 * time.Second
 const activeFor = 5 * time.Second
 
 // Suspects returns up to limit leased partitions of active ready sets for the caller to probe: other brokers' leases, and
-// this broker's older ones. Each partition appears at most once, however many groups read it. Report the results with
-// Probed.
+// this broker's older ones. Each partition appears at most once, however many groups read it. Each tenant gets an equal
+// part of the limit, and then what the others leave. Report the results with Probed.
 func (reg *Registry) Suspects(limit int) []Suspect {
 	var found []Suspect
 	seen := map[int64]bool{}
 	now := time.Now()
-	reg.probes.each(func(b *queueState) {
+	taken, share, cut := map[uuid.UUID]int{}, max(1, limit/max(1, reg.probes.tenants())), false
+	collect := func(b *queueState) {
 		for _, r := range b.rings.All() {
 			if r.tickets == 0 && now.Sub(r.used) > activeFor {
 				continue
 			}
 			for range r.leased.len {
-				if len(found) == limit {
+				if len(found) == limit || taken[b.key.tenant] == share {
+					cut = true
 					return
 				}
 				e := r.leased.front.value
@@ -292,13 +296,18 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 					continue
 				}
 				seen[e.partition] = true
+				taken[b.key.tenant]++
 				found = append(found, Suspect{
 					Key: Key{b.key.tenant, b.key.queue, r.group}, Partition: e.partition, Delay: time.Duration(r.delay.Load()),
 					resets: r.resets.Load(), listed: now,
 				})
 			}
 		}
-	})
+	}
+	if reg.probes.each(collect); cut && len(found) < limit {
+		share = limit
+		reg.probes.each(collect)
+	}
 	return found
 }
 
@@ -458,7 +467,7 @@ func (reg *Registry) each(f func(*queueState)) {
 }
 
 // Waiting returns the number of parked polls.
-func (reg *Registry) Waiting() int { return int(reg.waiting.Load()) }
+func (reg *Registry) Waiting() int { return int(reg.waits.count.Load()) }
 
 // Wakes returns how many waits have ended with Ready.
 func (reg *Registry) Wakes() int64 { return reg.wakes.Load() }

@@ -354,8 +354,7 @@ func (t *Ticket) waitLocked(until time.Time) (w Wake, waits bool) {
 		return Ready, false
 	case !time.Now().Before(until):
 		return Deadline, false
-	case reg.waiting.Add(1) > reg.maxWaiting:
-		reg.waiting.Add(-1)
+	case !reg.waits.enter(t.ring.queue.key.tenant, t):
 		return Full, false
 	}
 	if t.seq == 0 {
@@ -394,7 +393,7 @@ func (t *Ticket) Hold(need, width int, until time.Time, gone <-chan struct{}) Wa
 		r.queue.mu.Unlock()
 		return Deadline
 	}
-	reg.waiting.Add(1)
+	reg.waits.count.Add(1)
 	t.waiting, t.holding = true, true
 	t.leaveWokenLocked()
 	r.holders.pushBack(&t.link)
@@ -417,7 +416,7 @@ func (t *Ticket) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wa
 	if end := time.Now().Add(d); end.Before(until) {
 		until = end
 	}
-	reg.waiting.Add(1)
+	reg.waits.count.Add(1)
 	t.need, t.width = math.MaxInt64, 0
 	t.waiting, t.holding = true, true
 	t.leaveWokenLocked()
@@ -551,7 +550,7 @@ func (t *Ticket) stopWaitingLocked() {
 	}
 	reg := r.queue.registry
 	reg.timers.clear(&t.alarm)
-	reg.waiting.Add(-1)
+	reg.waits.leave(t)
 }
 
 // wakeLocked ends the wait, if there is one.

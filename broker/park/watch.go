@@ -2,6 +2,7 @@ package park
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -10,9 +11,11 @@ import (
 // Watch waits for changes to partitions without reserving them, for readers that take no lease. One goroutine owns it and
 // must call Leave. Any notification after Registry.Watch ends the next Wait.
 type Watch struct {
-	reg      *Registry
-	at       []watched
-	changedC chan struct{} // capacity 1
+	reg       *Registry
+	tenant    uuid.UUID
+	at        []watched
+	displaced atomic.Bool
+	changedC  chan struct{} // capacity 1
 
 	mu      sync.Mutex // guards the fields below; locked after a queueState's mutex
 	changed map[int64]struct{}
@@ -35,7 +38,7 @@ type watched struct {
 
 // Watch begins to watch partitions of a tenant.
 func (reg *Registry) Watch(tenant uuid.UUID, interests []Interest) *Watch {
-	w := &Watch{reg: reg, changedC: make(chan struct{}, 1)}
+	w := &Watch{reg: reg, tenant: tenant, changedC: make(chan struct{}, 1)}
 	for _, in := range interests {
 		for {
 			b := reg.findOrCreate(queueKey{tenant, in.Queue})
@@ -67,17 +70,19 @@ func (w *Watch) Wait(until time.Time, gone <-chan struct{}) Wake {
 	if w.reg.draining.Load() {
 		return Drained
 	}
-	if w.reg.waiting.Add(1) > w.reg.maxWaiting {
-		w.reg.waiting.Add(-1)
+	if !w.reg.waits.enter(w.tenant, w) {
 		return Full
 	}
-	defer w.reg.waiting.Add(-1)
+	defer w.reg.waits.leave(w)
 	t := time.NewTimer(time.Until(until))
 	defer t.Stop()
 	select {
 	case <-w.changedC:
 		if w.reg.draining.Load() {
 			return Drained
+		}
+		if w.displaced.Swap(false) {
+			return Full
 		}
 		return Ready
 	case <-t.C:

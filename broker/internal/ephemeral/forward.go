@@ -91,8 +91,9 @@ func (s *Service) forward(x *httpapi.Exchange, p *poll, to store.EphemeralOwner)
 		defer cancel()
 		return s.relay(ctx, x, to, x.Ctx.URI().QueryString())
 	}
-	if err := p.beginWait(); err != nil {
-		return err
+	// Once it is sent, the pop runs on even if it is displaced, because its response may already carry messages.
+	if p.beginWait(); isClosed(p.refused) {
+		return tooManyPolls()
 	}
 	q := p.PopQuery
 	q.Timeout = max(time.Until(p.deadline), 0)

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
@@ -31,7 +33,7 @@ type poll struct {
 	wake  chan struct{}
 	ended atomic.Bool // its queue was removed
 
-	counted bool // in Service.waiting
+	refused chan struct{} // nil until it is in Service.waiting; closed when that has no room for it
 	watch   *netconn.HangUpWatch
 	gone    <-chan struct{} // closed when the client hangs up
 }
@@ -131,10 +133,10 @@ func (p *poll) readyAt(w wire.EphemeralWindow, pending int, now time.Time) time.
 }
 
 func (p *poll) wait(until time.Time) error {
-	if err := p.beginWait(); err != nil {
-		return err
-	}
+	p.beginWait()
 	select {
+	case <-p.refused:
+		return tooManyPolls()
 	case <-p.wake:
 	case <-p.gone:
 	case <-time.After(time.Until(until)):
@@ -142,25 +144,41 @@ func (p *poll) wait(until time.Time) error {
 	return nil
 }
 
+func tooManyPolls() error { return wire.Errorf(wire.BrokerOverloaded, "too many polls are waiting") }
+
 // beginWait counts the pop as waiting and starts to watch its connection, once.
-func (p *poll) beginWait() error {
-	if p.counted {
-		return nil
+func (p *poll) beginWait() {
+	if p.refused != nil {
+		return
 	}
-	p.counted = true
-	if p.service.waiting.Add(1) > int64(p.service.deps.MaxWaiting) {
-		return wire.Errorf(wire.BrokerOverloaded, "too many polls are waiting")
-	}
+	p.refused = make(chan struct{})
+	p.service.addWaiting(p.x.Caller.Tenant, p)
 	if conn, ok := netconn.From(p.x.Ctx.Conn()); ok {
 		p.watch = conn.Watch()
 		p.gone = p.watch.Gone()
 	}
-	return nil
+}
+
+// addWaiting counts a waiting pop. At the limit it refuses one of the tenant that has the most, which may be p.
+func (s *Service) addWaiting(tenant uuid.UUID, p *poll) {
+	s.waitingMu.Lock()
+	defer s.waitingMu.Unlock()
+	if lost, full := s.waiting.Add(tenant, p, struct{}{}); full {
+		close(lost.refused)
+	}
+}
+
+func (s *Service) waitingPops() int {
+	s.waitingMu.Lock()
+	defer s.waitingMu.Unlock()
+	return s.waiting.Len()
 }
 
 func (p *poll) endWait() {
-	if p.counted {
-		p.service.waiting.Add(-1)
+	if s := p.service; p.refused != nil {
+		s.waitingMu.Lock()
+		s.waiting.Remove(p)
+		s.waitingMu.Unlock()
 	}
 	if p.watch != nil {
 		p.watch.Stop()

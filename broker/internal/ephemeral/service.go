@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/wire"
 )
@@ -68,10 +69,13 @@ type Service struct {
 	mu     sync.RWMutex
 	owners map[uuid.UUID]owner // nil after Drain
 
-	pushed                 atomic.Uint64
-	bytes, queues, waiting atomic.Int64
-	dropped                *prometheus.CounterVec
-	forwarded              prometheus.Counter
+	waitingMu sync.Mutex // guards waiting
+	waiting   *fair.Map[uuid.UUID, *poll, struct{}]
+
+	pushed        atomic.Uint64
+	bytes, queues atomic.Int64
+	dropped       *prometheus.CounterVec
+	forwarded     prometheus.Counter
 }
 
 // WithDefaults fills in the zero values.
@@ -89,6 +93,7 @@ func New(deps Deps, cfg Config) *Service {
 	s := &Service{
 		deps: deps, cfg: cfg.WithDefaults(), epoch: fmt.Sprintf("%016x", rand.Uint64()), peers: newTransport(),
 		draining: make(chan struct{}), owners: map[uuid.UUID]owner{},
+		waiting: fair.NewMap[uuid.UUID, *poll, struct{}](int64(deps.MaxWaiting), 0),
 	}
 	s.registerMetrics(deps.Registry)
 	return s
@@ -108,7 +113,7 @@ func (s *Service) registerMetrics(reg prometheus.Registerer) {
 		reg.MustRegister(metric.OnScrape(func(out metric.Scrape) {
 			out.Gauge("queengate_broker_ephemeral_bytes", "Memory of ephemeral queues, bookkeeping included.", float64(s.bytes.Load()))
 			out.Gauge("queengate_broker_ephemeral_queues", "Ephemeral queues that this broker owns.", float64(s.queues.Load()))
-			out.Gauge("queengate_broker_ephemeral_waiting", "Pops waiting on ephemeral queues.", float64(s.waiting.Load()))
+			out.Gauge("queengate_broker_ephemeral_waiting", "Pops waiting on ephemeral queues.", float64(s.waitingPops()))
 			out.Counter("queengate_broker_ephemeral_pushed_total", "Ephemeral messages pushed.", float64(s.pushed.Load()))
 		}))
 	}

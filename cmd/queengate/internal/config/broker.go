@@ -79,7 +79,7 @@ func (c *Broker) declare(s *conf.Set) {
 	s.Addr(&c.Addr, "addr", "Listen address of the broker.", conf.Flag("broker"), address("PORT", "QUEEN_BIND_ADDR", "6632"))
 	s.String(&c.Socket, "socket", "Additional Unix socket, which gateways on the same machine reach as unix:PATH. `up` uses broker.sock in the data folder.")
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body that the broker accepts.", 1<<10, 1<<30, conf.Env("QUEEN_MAX_BODY_BYTES"))
-	conf.Int(s, &c.MaxParked, "max_parked", "Maximum number of waiting long polls; further ones get 503 broker_overloaded.", 1, 10_000_000)
+	conf.Int(s, &c.MaxParked, "max_parked", "Maximum number of waiting long polls; beyond it, polls of the tenant with the most get 503 broker_overloaded.", 1, 10_000_000)
 	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Maximum bytes of pushes waiting for the database. One tenant may use half, two a third each, and so on.", 1<<20, 1<<40)
 	conf.Int(s, &c.WindowBatch, "window_batch", "A queue's windowBuffer delay ends early once a partition has this many messages waiting.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
 	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
