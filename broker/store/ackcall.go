@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -75,7 +76,7 @@ func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob) erro
 			return longSearchError()
 		}
 		width = ackWidthUnlimited
-		if err := s.enterWide(ctx); err != nil {
+		if err := s.enterWide(ctx, b.group(jobs[0]).Tenant); err != nil {
 			return err
 		}
 		defer s.leaveWide()
@@ -106,17 +107,15 @@ func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob) erro
 	return err
 }
 
-// enterWide waits for a slot for a search of id hashes that is far wider than a batch.
-func (s *Store) enterWide(ctx context.Context) error {
-	select {
-	case s.wide <- struct{}{}:
-		return nil
-	case <-ctx.Done():
+// enterWide waits for a slot for a search of id hashes that is far wider than a batch. Tenants take turns.
+func (s *Store) enterWide(ctx context.Context, tenant uuid.UUID) error {
+	if !s.wide.Enter(tenant, 0, math.MaxInt64, ctx.Done()) {
 		return wire.Wrap(wire.BrokerOverloaded, ctx.Err())
 	}
+	return nil
 }
 
-func (s *Store) leaveWide() { <-s.wide }
+func (s *Store) leaveWide() { s.wide.Leave() }
 
 // write adds the parameters that queen.ack_bundle, queen.ack_spans and queen.transact share.
 func (b *ackBundle) write(c *call, jobs []*ackJob, width int64) {

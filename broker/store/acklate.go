@@ -63,7 +63,7 @@ func (s *Store) checkLateAcks(ctx context.Context, b *ackBundle) {
 
 // passed reports for some items of one group whether the cursor had passed their messages.
 func (s *Store) passed(ctx context.Context, b *ackBundle, run []unresolvedItem) ([]bool, error) {
-	if err := s.enterWide(ctx); err != nil {
+	if err := s.enterWide(ctx, b.groups[run[0].group].Tenant); err != nil {
 		return nil, err
 	}
 	defer s.leaveWide()

@@ -1,12 +1,18 @@
 package store
 
+import (
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/fair"
+)
+
 // Option changes a Store that New returns.
 type Option func(*options)
 
 type options struct {
 	leaseAsync        bool
 	requireScheduling bool
-	wide              chan struct{} // a slot per wide scan that may run at once
+	wide              *fair.Places[uuid.UUID] // a slot per wide scan that may run at once
 }
 
 // maxWideScans bounds the acknowledgements that read far more of the hash sidecar than their batch: they are answered,
@@ -14,7 +20,7 @@ type options struct {
 const maxWideScans = 2
 
 func defaultOptions() options {
-	return options{wide: make(chan struct{}, maxWideScans)}
+	return options{wide: fair.NewPlaces[uuid.UUID](maxWideScans, 1, fair.NoLimit, nil)}
 }
 
 // RequireScheduling is for the store of a broker. It refuses every call whose context does not come from that broker's

@@ -260,7 +260,7 @@ func (x *transact) ask(ctx context.Context) (applied bool, err error) {
 		}
 	}
 	if width == ackWidthUnlimited {
-		if err := x.store.enterWide(ctx); err != nil {
+		if err := x.store.enterWide(ctx, x.bundle.groups[0].Tenant); err != nil {
 			return false, err
 		}
 		defer x.store.leaveWide()
