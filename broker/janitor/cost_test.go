@@ -195,3 +195,19 @@ func TestAnEmptiedPartitionLosesOnlyExpiredHashesInTheSameStep(t *testing.T) {
 		}
 	}
 }
+
+func TestTheBacklogOfOneQueueDoesNotFillEveryWorkList(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	var last store.Partition
+	for _, queue := range []string{"first", "last"} {
+		w.queue(queue, `"retentionEnabled":true,"retentionSeconds":60`)
+		last = w.partition(queue, "p")
+		w.push(last, 24*time.Hour, 1)
+	}
+	for _, list := range []string{"retention_firm", "sidecar_due"} {
+		if w.number("SELECT count(*) FROM generate_series(1, 50) n, queen."+list+"(n / n) id WHERE id = $1", last.ID) == 0 {
+			t.Errorf("%s never starts with the last queue", list)
+		}
+	}
+}

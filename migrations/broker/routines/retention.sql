@@ -146,6 +146,17 @@ BEGIN
     RETURN FOUND;
 END $$;
 
+-- shuffled_due_queues is due_queues in an order that differs with p_now. In a fixed order, the backlog of the first queues would
+-- fill every work list, and nothing of other tenants would be trimmed until it was gone.
+CREATE OR REPLACE FUNCTION queen.shuffled_due_queues(p_task text, p_now timestamptz, p_firm boolean DEFAULT false)
+RETURNS TABLE (queue_id bigint, oldest timestamptz)
+LANGUAGE plpgsql STABLE SET enable_sort = on SET jit = off AS $$
+DECLARE
+    v_seed bigint := extract(epoch FROM p_now) * 1000000;
+BEGIN
+    RETURN QUERY SELECT d.queue_id, d.oldest FROM queen.due_queues(p_task, p_now, p_firm) d ORDER BY hashint8extended(d.queue_id, v_seed);
+END $$;
+
 -- retention_firm lists at most p_limit partitions whose oldest segment goes whatever any group has done.
 -- No lock. Index: log_partitions_live_due.
 CREATE OR REPLACE FUNCTION queen.retention_firm(p_limit integer) RETURNS SETOF bigint
@@ -159,7 +170,7 @@ DECLARE
     v_now timestamptz := clock_timestamp();
 BEGIN
     RETURN QUERY
-    SELECT p.id FROM queen.due_queues('retention', v_now, p_firm => true) d CROSS JOIN LATERAL queen.queue_rules(d.queue_id) r
+    SELECT p.id FROM queen.shuffled_due_queues('retention', v_now, p_firm => true) d CROSS JOIN LATERAL queen.queue_rules(d.queue_id) r
      CROSS JOIN LATERAL (
             SELECT p.id FROM queen.log_partitions p
              WHERE p.queue_id = d.queue_id AND p.oldest_live_at >= d.oldest AND p.oldest_live_at < v_now - r.firm
@@ -240,7 +251,7 @@ DECLARE
     v_now timestamptz := clock_timestamp();
 BEGIN
     RETURN QUERY
-    SELECT p.id FROM queen.due_queues('sidecar', v_now) d CROSS JOIN LATERAL queen.queue_rules(d.queue_id) r
+    SELECT p.id FROM queen.shuffled_due_queues('sidecar', v_now) d CROSS JOIN LATERAL queen.queue_rules(d.queue_id) r
      CROSS JOIN LATERAL (
             SELECT p.id FROM queen.log_partitions p
              WHERE p.queue_id = d.queue_id AND p.oldest_txn_at >= d.oldest AND p.oldest_txn_at < v_now - r.keep_txn
