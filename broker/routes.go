@@ -174,6 +174,7 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 	if b.deps.Tracer != nil && x.Route.Tenant {
 		// With tenancy the caller has just proved that it is a gateway of the cell.
 		x.Span = b.deps.Tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
+		x.Span.SetCluster(x.Caller.Cluster)
 	}
 	if x.Caller.Caps.Grants.Shadow != "" {
 		return httpapi.HandleWithShadowLimits(x, b.server.handlers[x.Route.Op])

@@ -140,6 +140,7 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 // countConnection sets ex.load, and counts the connection against the limit of the first cluster served on it.
 func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 	ex := &c.ex
+	ex.span.SetCluster(ex.cluster.Slug)
 	if c.load != nil && c.load.ID == ex.cluster.ID && !c.load.Moved() {
 		ex.load = c.load
 	} else {

@@ -7,6 +7,7 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 )
 
@@ -43,7 +44,29 @@ func (s Span) ChildAt(name string, kind Kind, began time.Time, links []trace.Lin
 	}
 	ctx := trace.ContextWithSpan(context.Background(), s.s)
 	_, c := s.t.tracer.Start(ctx, name, trace.WithSpanKind(kind), trace.WithTimestamp(began), trace.WithLinks(links...))
-	return Span{c, s.t}
+	child := Span{c, s.t}
+	if parent, ok := s.s.(sdk.ReadOnlySpan); ok {
+		child.SetCluster(clusterOf(parent))
+	}
+	return child
+}
+
+const clusterKey = "queengate.cluster"
+
+// SetCluster names the cluster of the span and of its later children. They count as that cluster's in the export queue.
+func (s Span) SetCluster(slug string) {
+	if slug != "" && s.Sampled() {
+		s.Set(attribute.String(clusterKey, slug))
+	}
+}
+
+func clusterOf(s sdk.ReadOnlySpan) string {
+	for _, a := range s.Attributes() {
+		if a.Key == clusterKey {
+			return a.Value.AsString()
+		}
+	}
+	return ""
 }
 
 // Set adds attributes. Calling it costs their making: ask Sampled first.

@@ -441,3 +441,27 @@ func TestDroppingEndsWhileSpansKeepComing(t *testing.T) {
 		}
 	})
 }
+
+func TestAFullQueueDropsSpansOfTheClusterWithTheMost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := &collector{hold: make(chan struct{})}
+		w := setup(t, Config{Ratio: 1}, c)
+		request := func(cluster string) {
+			s := w.Serve(cluster, time.Now(), nil, false)
+			s.SetCluster(cluster)
+			s.Child(cluster, Internal).End()
+			s.End()
+			synctest.Wait()
+		}
+		for range queueSpans {
+			request("busy")
+		}
+		request("quiet")
+		close(c.hold)
+		w.stop()
+		if quiet, busy := len(c.named("quiet")), len(c.named("busy")); quiet != 2 || quiet+busy != queueSpans+batchSpans {
+			t.Errorf("%d spans of the quiet cluster and %d of the busy one are exported", quiet, busy)
+		}
+	})
+}
