@@ -87,7 +87,7 @@ type Gateway struct {
 	bodies        *bodyReader
 	gate          *quota.Gate
 	parked        *longpoll.Registry
-	emptyPops     emptyPops
+	emptyPops     *emptyPops
 
 	heldRefusals    atomic.Int64
 	addressRefusals *edge.RefusalBudgets // for requests without a cluster
@@ -127,7 +127,7 @@ func New(o Options) (*Gateway, error) {
 		budget: capacity.NewBudget(cfg.BodyBudgetBytes, cfg.MaxBodyBytes),
 		hsts:   fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 
-		addressRefusals: edge.NewRefusalBudgets(),
+		emptyPops: newEmptyPops(), addressRefusals: edge.NewRefusalBudgets(),
 	}
 	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: edge.NewAuthFailures(cfg.MaxAuthFailures)}
 	g.acceptor = edge.NewAcceptor(o.Log, edge.Config{

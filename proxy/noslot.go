@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
@@ -24,6 +26,8 @@ const (
 	emptyRecheck = time.Second
 	// emptyMemory is how long such a pop is remembered.
 	emptyMemory = 2 * noSlotRetry
+	// maxEmptyPops bounds how many are remembered. A forgotten one costs its cluster an extra pop.
+	maxEmptyPops = 4096
 )
 
 // lacksSlot reports whether e says that all poll slots are taken. A plan without any slots refuses with another code.
@@ -53,7 +57,7 @@ func (g *Gateway) forwardWithoutSlot(ctx *fasthttp.RequestCtx, c *clientConn, as
 		g.emptyPops.remove(ex.popKey())
 		return
 	}
-	g.emptyPops.add(ex.popKey(), time.Now())
+	g.emptyPops.add(ex.cluster.ID, ex.popKey(), time.Now())
 	g.settle(ex, quota.Outcome{})
 	g.refuse(ctx, c, ex.noSlot)
 }
@@ -81,45 +85,38 @@ func (ex *exchange) popKey() uint64 {
 }
 
 // emptyPops remembers which pops without a slot have found nothing, so that any number of idle workers of a queue take one
-// request per emptyRecheck from their plan. Keys that collide evict each other, which costs an extra pop. Safe for
-// concurrent use.
+// request per emptyRecheck from their plan. Safe for concurrent use.
 type emptyPops struct {
 	mu      sync.Mutex
-	entries [4096]emptyPopEntry
+	checked *fair.Map[uuid.UUID, uint64, time.Time] // by cluster and popKey
 }
 
-type emptyPopEntry struct {
-	key     uint64
-	checked time.Time
+func newEmptyPops() *emptyPops {
+	return &emptyPops{checked: fair.NewMap[uuid.UUID, uint64, time.Time](maxEmptyPops, emptyMemory)}
 }
-
-func (p *emptyPops) entry(key uint64) *emptyPopEntry { return &p.entries[key%uint64(len(p.entries))] }
 
 // due reports whether a pop should be forwarded. If it has lately found nothing, only one caller per emptyRecheck gets true.
 func (p *emptyPops) due(key uint64, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e := p.entry(key)
-	switch age := now.Sub(e.checked); {
-	case e.key != key || age > emptyMemory:
-	case age < emptyRecheck:
+	switch checked := p.checked.Get(key); {
+	case checked == nil || now.Sub(*checked) > emptyMemory:
+	case now.Sub(*checked) < emptyRecheck:
 		return false
 	default:
-		e.checked = now
+		*checked = now
 	}
 	return true
 }
 
-func (p *emptyPops) add(key uint64, now time.Time) {
+func (p *emptyPops) add(cluster uuid.UUID, key uint64, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	*p.entry(key) = emptyPopEntry{key, now}
+	p.checked.Put(cluster, key, now, 1)
 }
 
 func (p *emptyPops) remove(key uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e := p.entry(key); e.key == key {
-		*e = emptyPopEntry{}
-	}
+	p.checked.Remove(key)
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/plans"
@@ -12,7 +13,7 @@ import (
 
 func TestIdlePollsWithoutASlotShareOnePop(t *testing.T) {
 	t.Parallel()
-	pops, now := new(emptyPops), time.Now()
+	pops, now := newEmptyPops(), time.Now()
 	forwarded := func(key uint64, after time.Duration, want int) {
 		t.Helper()
 		got := 0
@@ -26,9 +27,12 @@ func TestIdlePollsWithoutASlotShareOnePop(t *testing.T) {
 		}
 	}
 	forwarded(1, 0, 10)
-	pops.add(1, now)
+	pops.add(uuid.New(), 1, now)
+	for key := range uint64(2 * maxEmptyPops) { // another cluster's
+		pops.add(uuid.Nil, 3+key, now)
+	}
 	forwarded(1, emptyRecheck/2, 0)
-	forwarded(1+uint64(len(pops.entries)), emptyRecheck/2, 10)
+	forwarded(2, emptyRecheck/2, 10)
 	forwarded(1, emptyRecheck, 1)
 	forwarded(1, time.Minute, 10)
 	pops.remove(1)

@@ -1,28 +1,31 @@
 package kafka
 
 import (
-	"hash/maphash"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/kafkawire"
 )
 
 // maxTopicAge is how long lastTopics keeps an entry. It exceeds sarama's default refresh interval of ten minutes.
 const maxTopicAge = 15 * time.Minute
 
+const maxLastTopics = 8192
+
 // lastTopics remembers topics from Metadata responses, to repeat them during an outage. An error in their place makes sarama
-// forget the partitions, and then fail new records without a retry. Entries replace each other when their hashes collide.
-// Safe for concurrent use.
-type lastTopics [8192]atomic.Pointer[lastTopic]
+// forget the partitions, and then fail new records without a retry. Safe for concurrent use.
+type lastTopics struct {
+	mu     sync.Mutex
+	topics *fair.Map[uuid.UUID, topicKey, lastTopic] // nil before the first update
+}
 
 type lastTopic struct {
 	kafkawire.Topic
-	cluster uuid.UUID
-	seen    time.Time
+	seen time.Time
 }
 
 type topicKey struct {
@@ -30,16 +33,30 @@ type topicKey struct {
 	name    string
 }
 
-var topicSeed = maphash.MakeSeed()
-
-func (l *lastTopics) slot(cluster uuid.UUID, name string) *atomic.Pointer[lastTopic] {
-	return &l[maphash.Comparable(topicSeed, topicKey{cluster, name})%uint64(len(l))]
+// update records the topics that a request for names has found, and forgets its other names.
+func (l *lastTopics) update(cluster uuid.UUID, names []string, found []kafkawire.Topic) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.topics == nil {
+		l.topics = fair.NewMap[uuid.UUID, topicKey, lastTopic](maxLastTopics, maxTopicAge)
+	}
+	for _, name := range names {
+		l.topics.Remove(topicKey{cluster, name})
+	}
+	now := time.Now()
+	for _, t := range found {
+		l.topics.Put(cluster, topicKey{cluster, t.Name}, lastTopic{t, now}, 1)
+	}
 }
 
 // get returns a remembered topic, or nil.
 func (l *lastTopics) get(cluster uuid.UUID, name string) *lastTopic {
-	if t := l.slot(cluster, name).Load(); t != nil && t.cluster == cluster && t.Name == name && time.Since(t.seen) < maxTopicAge {
-		return t
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.topics != nil {
+		if t := l.topics.Get(topicKey{cluster, name}); t != nil && time.Since(t.seen) < maxTopicAge {
+			return t
+		}
 	}
 	return nil
 }
@@ -50,16 +67,7 @@ func (c *conn) topicsOrLast(names []string) (list []kafkawire.Topic, r *refusal)
 	last, cluster := &c.server.lastTopics, c.session.ClusterID()
 	switch {
 	case r == nil:
-		exists := make(map[string]bool, len(list))
-		for _, t := range list {
-			exists[t.Name] = true
-			last.slot(cluster, t.Name).Store(&lastTopic{t, cluster, time.Now()})
-		}
-		for _, name := range names {
-			if t := last.get(cluster, name); t != nil && !exists[name] {
-				last.slot(cluster, name).CompareAndSwap(t, nil)
-			}
-		}
+		last.update(cluster, names, list)
 	case c.ending == nil && slices.Contains(outages, r.Code): // the call was authorized
 		for _, name := range names {
 			if t := last.get(cluster, name); t != nil && !c.hides(kafkawire.Topics, name) {
