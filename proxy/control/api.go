@@ -18,7 +18,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"github.com/queengate/queengate/internal/controlplane/audit"
@@ -29,6 +28,7 @@ import (
 	"github.com/queengate/queengate/internal/controlplane/payment"
 	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/findings"
 	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/internal/pg"
@@ -85,8 +85,8 @@ type API struct {
 	schemas huma.Registry
 	openAPI func() ([]byte, error)
 	started time.Time
-	// The database serializes writers. Queueing them here keeps the pool free for readers.
-	writer *semaphore.Weighted
+	// The database serializes writers. Queueing them here keeps the pool free for readers, and lets tenants take turns.
+	writer *fair.Places[uuid.UUID]
 	// budgets maps the id of a console user to a *rate.Limiter.
 	budgets sync.Map
 
@@ -105,7 +105,7 @@ type API struct {
 
 // New returns an API, and makes the gateway record usage, refusals, demand and audit entries for it. It does no I/O.
 func New(o Options) *API {
-	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: semaphore.NewWeighted(1)}
+	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: newWriter()}
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)
 	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)

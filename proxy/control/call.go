@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"context"
+	"math"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -14,6 +15,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/pg"
 )
 
@@ -182,12 +184,19 @@ func (c *call) write() (*response, error) {
 	return newResponse(out)
 }
 
+func newWriter() *fair.Places[uuid.UUID] { return fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil) }
+
+// awaitWriteTurn waits for the tenant's turn, until the request ends. An operator's request has no tenant yet, so all operators share one.
+func (c *call) awaitWriteTurn() bool {
+	return c.api.writer.Enter(c.tenant, 0, math.MaxInt64, c.ctx.Done())
+}
+
 // transact runs f under the control database's write lock, so whatever f reads stays true until the commit.
 func (c *call) transact(f func() error) error {
-	if err := c.api.writer.Acquire(c.ctx, 1); err != nil {
-		return err
+	if !c.awaitWriteTurn() {
+		return c.ctx.Err()
 	}
-	defer c.api.writer.Release(1)
+	defer c.api.writer.Leave()
 	defer func() { c.db = pg.Wrap(c.api.opts.Pool) }()
 	return pg.Tx(c.ctx, c.api.opts.Pool, func(tx pgx.Tx) error {
 		c.db, c.committed = tx, nil

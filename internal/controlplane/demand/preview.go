@@ -83,12 +83,21 @@ type Impacts struct {
 	Remaining []wire.PlanImpact // other replayed limits that restrict it now or would do so
 }
 
+// awaitTurn waits until no other preview runs, or ctx ends. Tenants take turns, and previews of whole plans share one.
+func (r *Recorder) awaitTurn(ctx context.Context, changes []Change) bool {
+	var tenant uuid.UUID
+	if len(changes) == 1 {
+		tenant = changes[0].Before.TenantID
+	}
+	return r.previewing.Enter(tenant, 0, math.MaxInt64, ctx.Done())
+}
+
 // Preview replays the Window before now. Calls run one at a time.
 func (r *Recorder) Preview(ctx context.Context, changes []Change, now time.Time) (all Impacts, _ error) {
-	if err := r.previewing.Acquire(ctx, 1); err != nil {
-		return all, err
+	if !r.awaitTurn(ctx, changes) {
+		return all, ctx.Err()
 	}
-	defer r.previewing.Release(1)
+	defer r.previewing.Leave()
 	if err := r.Flush(ctx, now); err != nil {
 		return all, err
 	}

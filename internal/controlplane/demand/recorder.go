@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/pg"
 )
 
@@ -26,7 +27,7 @@ const (
 // concurrent use.
 type Recorder struct {
 	pool       pg.Pool
-	previewing *semaphore.Weighted
+	previewing *fair.Places[uuid.UUID]
 
 	mu     sync.Mutex
 	active []*Tracker
@@ -37,7 +38,7 @@ type Recorder struct {
 
 // NewRecorder returns a Recorder. Its owner calls FlushDue and Compact regularly.
 func NewRecorder(pool *pgxpool.Pool) *Recorder {
-	return &Recorder{pool: pg.Wrap(pool), previewing: semaphore.NewWeighted(1), flushing: semaphore.NewWeighted(1)}
+	return &Recorder{pool: pg.Wrap(pool), previewing: fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil), flushing: semaphore.NewWeighted(1)}
 }
 
 // Track returns a new Tracker for a cluster, or nil if r is nil.

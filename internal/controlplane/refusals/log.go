@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/wire"
@@ -27,7 +28,7 @@ const (
 
 	retention       = 24 * time.Hour
 	maxMessageBytes = 500
-	maxUnsaved      = 20_000 // beyond it new refusals are dropped
+	maxUnsaved      = 20_000 // beyond it the cluster with the most loses some
 	rowsPerWrite    = 2000
 )
 
@@ -38,7 +39,7 @@ type Log struct {
 
 	mu       sync.Mutex
 	samplers samplers
-	unsaved  []*entry
+	unsaved  *fair.Map[uuid.UUID, *entry, struct{}]
 }
 
 type entry struct {
@@ -48,7 +49,10 @@ type entry struct {
 
 // New returns a Log. Its owner calls Flush and Sweep regularly.
 func New(pool *pgxpool.Pool) *Log {
-	return &Log{pool: pg.Wrap(pool), flushing: semaphore.NewWeighted(1), samplers: samplers{byCluster: map[uuid.UUID]*sampler{}}}
+	return &Log{
+		pool: pg.Wrap(pool), flushing: semaphore.NewWeighted(1), samplers: samplers{byCluster: map[uuid.UUID]*sampler{}},
+		unsaved: fair.NewMap[uuid.UUID, *entry, struct{}](maxUnsaved, 0),
+	}
 }
 
 // Record keeps a refusal unless sampling leaves it out. For a kept one it calls request, which describes the request and
@@ -57,9 +61,15 @@ func (l *Log) Record(cluster uuid.UUID, e *wire.Error, now time.Time, request fu
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.samplers.of(cluster, now)
-	if len(l.unsaved) >= maxUnsaved || !s.keep(e, now) {
+	if !s.keep(e, now) {
 		s.skipped = true
 		return
+	}
+	added := &entry{cluster: cluster}
+	if lost, full := l.unsaved.Add(cluster, added, struct{}{}); full {
+		if l.samplers.of(lost.cluster, now).skipped = true; lost == added {
+			return
+		}
 	}
 	r := request()
 	r.At, r.Code, r.Message = now.UTC(), e.Code, e.Text()
@@ -70,7 +80,7 @@ func (l *Log) Record(cluster uuid.UUID, e *wire.Error, now time.Time, request fu
 	if e.Limit != nil {
 		r.Limit = new(wire.RefusedLimit(*e.Limit))
 	}
-	l.unsaved = append(l.unsaved, &entry{cluster, r})
+	added.Refusal = r
 }
 
 // Flush saves everything recorded so far. After an error the next call tries again.
@@ -80,14 +90,19 @@ func (l *Log) Flush(ctx context.Context) error {
 	}
 	defer l.flushing.Release(1)
 	l.mu.Lock()
-	unsaved := slices.Clone(l.unsaved)
+	var unsaved []*entry
+	for e := range l.unsaved.OldestFirst {
+		unsaved = append(unsaved, e)
+	}
 	l.mu.Unlock()
 	for batch := range slices.Chunk(unsaved, rowsPerWrite) {
 		if err := l.insert(ctx, batch); err != nil {
 			return fmt.Errorf("save refusals: %w", err)
 		}
 		l.mu.Lock()
-		l.unsaved = slices.Delete(l.unsaved, 0, len(batch))
+		for _, e := range batch {
+			l.unsaved.Remove(e)
+		}
 		l.mu.Unlock()
 	}
 	return nil

@@ -111,8 +111,8 @@ func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
 	for range maxUnsaved {
 		w.refuse(uuid.New(), limited, start)
 	}
-	if err := w.Flush(t.Context()); err == nil || len(w.unsaved) != maxUnsaved {
-		t.Fatalf("got %v with %d unsaved", err, len(w.unsaved))
+	if err := w.Flush(t.Context()); err == nil || w.unsaved.Len() != maxUnsaved {
+		t.Fatalf("got %v with %d unsaved", err, w.unsaved.Len())
 	}
 	last, now := uuid.Nil, start
 	load := steady.StartFailing(t, func() error {
@@ -130,6 +130,16 @@ func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
 	}
 	load.Finish()
 	w.want(true, last, now)
+}
+
+func TestAFullBufferDropsRefusalsOfTheClusterWithTheMost(t *testing.T) {
+	w := newWorld(t)
+	for i := range maxUnsaved + 1 {
+		w.refuse(uuid.Nil, limited, start.Add(time.Duration(i)*time.Second))
+	}
+	if w.want(true, w.refuse(w.cluster, limited, start), start).Sampled {
+		t.Error("the quiet cluster's refusal is marked as sampled")
+	}
 }
 
 func TestEveryLimitHasAFix(t *testing.T) {
