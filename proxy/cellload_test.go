@@ -90,9 +90,13 @@ func TestOneOfSeveralCellsHoldsHalfOfTheBodyBudget(t *testing.T) {
 	t.Parallel()
 	w := setupTwoCells(t, nil, nil)
 	budget, hung := w.gateway.budget, w.gateway.loads.Cluster(w.other.ID).Cell
-	for i, want := range []bool{true, true, false, false} {
-		if got := budget.Take(&capacity.Cluster{Cell: hung}, budget.Share()); got != want {
-			t.Errorf("cluster %d of the hung cell gets its share: %t", i, got)
+	// The cell has room for two shares. The second cluster gets less than its own, which leaves room for others.
+	for i, c := range []struct {
+		quarters int64
+		want     bool
+	}{{4, true}, {4, false}, {2, true}, {1, true}, {2, false}} {
+		if got := budget.Take(&capacity.Cluster{Cell: hung}, budget.Share()/4*c.quarters); got != c.want {
+			t.Errorf("cluster %d of the hung cell gets %d quarters of its share: %t", i, c.quarters, got)
 		}
 	}
 	if r := w.ask(w.push(aPush)); r.StatusCode != 201 {

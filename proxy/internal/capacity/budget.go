@@ -23,16 +23,19 @@ func NewBudget(total, maxBody int64) *Budget {
 
 // Take reserves n bytes for a cluster, or reports false and reserves nothing.
 func (b *Budget) Take(l *Cluster, n int64) bool {
-	if b.used.Add(n) > b.total {
-		b.used.Add(-n)
-		return false
-	}
-	cellFull := l.Cell != nil && l.Cell.bodyBytes.Add(n) > b.cellShare && l.Cell.tracker.severalCells.Load()
-	if l.bodyBytes.Add(n) > b.share || cellFull {
+	used, own := b.used.Add(n), l.bodyBytes.Add(n)
+	cellFull := l.Cell != nil && !fits(own, l.Cell.bodyBytes.Add(n), b.cellShare) && l.Cell.tracker.severalCells.Load()
+	if own > b.share || !fits(own, used, b.total) || cellFull {
 		b.Release(l, n)
 		return false
 	}
 	return true
+}
+
+// fits reports whether a cluster may hold own of the used bytes. Once the others hold over a quarter of the limit, it may hold only
+// as much as remains free, so that a few clusters at their shares leave room for small ones.
+func fits(own, used, limit int64) bool {
+	return used <= limit && (used-own <= limit/4 || own <= limit-used)
 }
 
 // Release returns what Take reserved.

@@ -62,3 +62,34 @@ func TestAnOwnedBodyIsNotReused(t *testing.T) {
 		t.Errorf("the owned body is %q", kept)
 	}
 }
+
+func TestClustersAtTheirSharesLeaveRoomForASmallBody(t *testing.T) {
+	t.Parallel()
+	const total = 1 << 20
+	for name, c := range map[string]struct {
+		busy         int
+		severalCells bool
+	}{"the whole budget": {4, false}, "a cell's share": {2, true}} {
+		b, cell := NewBudget(total, MinBuffer), &Cell{tracker: &Tracker{}}
+		cell.tracker.severalCells.Store(c.severalCells)
+		for i := range c.busy {
+			busy := &Cluster{Cell: cell}
+			for b.Take(busy, MinBuffer) {
+			}
+			if held := busy.bodyBytes.Load(); i == 0 && held != b.Share() {
+				t.Errorf("%s: a cluster alone holds %d of its share of %d", name, held, b.Share())
+			}
+		}
+		if !b.Take(&Cluster{Cell: cell}, MinBuffer) {
+			t.Errorf("%s: a quiet cluster's body is refused", name)
+		}
+	}
+}
+
+func TestTheLargestBodyFitsASmallBudgetBesideAnotherCluster(t *testing.T) {
+	t.Parallel()
+	b := NewBudget(20<<20, 16<<20)
+	if !b.Take(&Cluster{}, MinBuffer) || !b.Take(&Cluster{}, 16<<20) {
+		t.Error("a body that fits is refused")
+	}
+}
