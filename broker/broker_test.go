@@ -144,6 +144,7 @@ func TestAShortPollUsesMostOfItsTime(t *testing.T) {
 }
 
 func TestPushAndAckOnAnotherBrokerWakeAPoll(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a := setup(t, nil)
 	b := serve(t, a.pool, nil)

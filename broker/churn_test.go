@@ -135,6 +135,7 @@ func (c *churn) all(t *testing.T, what string, keys []string, least int) {
 // Cursors move back and forth while consumers run. No message after the last move is lost, and none is completed more
 // often than it was delivered.
 func TestSeeksWhileConsumersRun(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := startChurn(t, nil)
 	w := c.brokers[0]
@@ -177,6 +178,7 @@ func TestSeeksWhileConsumersRun(t *testing.T) {
 // Dead letters are replayed while the consumers that create them run. Each replay delivers the message once more, under
 // its new id, and it is completed once.
 func TestReplaysWhileConsumersRun(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := startChurn(t, func(m message) bool {
 		return !strings.HasPrefix(m.TransactionID, "dlq:") && strings.HasSuffix(m.TransactionID, "3")
@@ -210,6 +212,7 @@ func TestReplaysWhileConsumersRun(t *testing.T) {
 // A queue is deleted and refilled with the same transaction ids while its consumers run. Both brokers forget its dedup
 // keys, the last incarnation's messages arrive in order, and acks of earlier incarnations are refused.
 func TestAQueueIsDeletedAndFilledWhileConsumersRun(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := startChurn(t, nil)
 	w := c.brokers[0]

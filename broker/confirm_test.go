@@ -11,6 +11,7 @@ import (
 // Each request is repeated while commits wait for the standby. Cancelling the wait gives an unknown outcome, which a request that
 // has not waited cannot report.
 func TestARepeatedWriteWaitsForTheStandby(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, server, _ := beside(t, 8, unprobed)
 	w.unordered(`"leaseTime":600`)

@@ -26,6 +26,7 @@ func (w *world) fillWindow(thousands int) (last string) {
 }
 
 func TestOnlyOwnIDsMakeTheDedupCacheTooSmall(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := serveTimers(t, pgtest.Reused(t), smallDedupCache)
 	q := tenantQueue{world: w, name: "q"}
@@ -88,6 +89,7 @@ func (s *searchLog) AckBundle(ctx context.Context, groups []store.AckGroup) ([]s
 }
 
 func TestLongSearchesLeaveTheSharedBatches(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.Reused(t)
 	db := &searchLog{Store: store.New(pool)}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -72,6 +73,7 @@ func TestADelayedPushIsStoredOnce(t *testing.T) {
 }
 
 func TestDelayedJobsAreListedAndFound(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := serveTimers(t, setup(t, nil).pool, nil)
 	w.schedule(delayedPush("late", `"delayMs":9000000`), delayedPush("soon", inAnHour+`,"partition":"p","headers":{"a":"b"}`),
@@ -113,6 +115,7 @@ func TestDelayedJobsAreListedAndFound(t *testing.T) {
 }
 
 func TestDelayedJobsCanBeRetriedAndCancelled(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pairWithTimers(t)
 	a.schedule(delayedPush("run", inAnHour), delayedPush("drop", inAnHour), scheduleOp("q", "by key", 3_600_000), scheduleOp("q", "by id", 3_600_000))
@@ -149,6 +152,7 @@ func TestDelayedJobsCanBeRetriedAndCancelled(t *testing.T) {
 }
 
 func TestARefusedWorkerLearnsThatItsJobWasCancelled(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	a.unordered(`"maxBatch":2`)
@@ -176,6 +180,7 @@ func TestARefusedWorkerLearnsThatItsJobWasCancelled(t *testing.T) {
 
 // Two brokers store the jobs, and fire them in several rounds.
 func TestJobsForOneTimeKeepTheirOrder(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pairWithTimers(t)
 	exec := func(sql string) {
@@ -224,6 +229,7 @@ func TestJobsForOneTimeKeepTheirOrder(t *testing.T) {
 
 // It runs alone, because each search of 10,000 jobs must finish within the broker's time limit for a read.
 func TestASearchAlternatesBetweenDelayedJobsAndTheLog(t *testing.T) {
+	testkit.SkipIfShort(t)
 	w := serveTimers(t, setup(t, nil).pool, nil)
 	w.push(`{"items":[{"queue":"q","transactionId":"plain","payload":"secret"}]}`)
 	w.schedule(delayedPush("fired", `"delayMs":0`))

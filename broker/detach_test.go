@@ -29,6 +29,7 @@ import (
 
 // Counts goroutines: a parked poll has none, whether or not it is the first request on its connection.
 func TestAParkedPollKeepsNoGoroutine(t *testing.T) {
+	testkit.SkipIfShort(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("polls are detached on Linux only")
 	}
@@ -175,6 +176,7 @@ func (c *counter) take() []string {
 // A broker whose loops are stopped uses 1,000 queues and parks 1,000 polls. The test then runs each loop by hand. At the
 // loops' shortest intervals, they must total fewer than two statements a second.
 func TestIdleBrokerQueryRateIsBounded(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	cfg := pgtest.New(t, migrations.Broker).Config().Copy()
 	sql := &counter{}

@@ -180,6 +180,7 @@ func (w *world) search(query string, headers ...string) (found []wire.SearchMatc
 }
 
 func TestSearch(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	mint := newMint(t)
 	w := setup(t, func(c *Config) {

@@ -115,6 +115,7 @@ func TestDiscoveryLeasesByEachQueue(t *testing.T) {
 
 // A parked discovery pop wakes for a local push to a known queue, a push to a new queue, and a push on another broker.
 func TestParkedDiscoveryIsWoken(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	other := serve(t, w.pool, nil)

@@ -216,6 +216,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 
 // A message whose key is missing is neither delivered nor skipped by any kind of pop, and blocks no other partition.
 func TestAMissingKeyLosesNothing(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	old, next := testKey(t, 1), testKey(t, 2)
 	w := setup(t, with(old))

@@ -211,6 +211,7 @@ func TestExtensionsWaitForNoTurnAndNoOtherTenant(t *testing.T) {
 }
 
 func TestAJobIsNotDeadLetteredWhileItsExtensionWaits(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, unordered := range []bool{true, false} {
 		w, db := serveStalled(t, nil)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/mesh"
 	"github.com/queengate/queengate/migrations"
@@ -101,6 +102,7 @@ func (f *failover) fail() {
 // A standby that lacks the last two messages is promoted, and another broker writes two others at their offsets. A broker
 // that trusted its caches would miss a duplicate of the new messages, and would show the lost ones.
 func TestCachesAreIgnoredAfterFailover(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := newFailover(t)
 	a := serve(t, f.open(f.both()), nil)
@@ -145,6 +147,7 @@ func (emptyMesh) Stats() mesh.Stats                             { return mesh.St
 // The ids of queues and partitions that a failover lost are reused, possibly by another tenant. A broker that has not
 // noticed must not write to them, deliver from them, or show the messages at lost offsets.
 func TestCachedIDsAreNotUsedAfterFailover(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := newFailover(t)
 	a := serveWithoutFeed(t, f.open(f.both()))
@@ -217,6 +220,7 @@ func idsOf(w *world, many int, name func(string, int) string) (ids []int64) {
 // A commit waits for a missing standby, and the statement is canceled. PostgreSQL reports success with a warning, but the
 // client must be told that the outcome is unknown.
 func TestACommitThatNoStandbyConfirmedIsUnknownToTheClient(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := newFailover(t)
 	w := serve(t, f.open(f.old.DSN()), nil)
@@ -261,6 +265,7 @@ func (f *failover) wantUnconfirmed(w *world, rule, path, body string) {
 
 // The first attempt is visible on the primary, but a failover would lose it.
 func TestARepeatedTimerRequestWaitsForTheStandby(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := newFailover(t)
 	f.old.Synchronous()

@@ -403,6 +403,7 @@ func TestPartitionLivenessCounts(t *testing.T) {
 
 // A large batch of large messages takes several responses.
 func TestAPopIsBoundedByBytes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	big := strings.Repeat("x", 3<<20)

@@ -27,6 +27,7 @@ func (w *world) wantInResponse(path, want string) {
 
 // The broker "unaware" reads neither the mesh nor the change feed. Like a broker of an older release, only the database stops it.
 func TestAPausedGroupGetsNothingFromAnyBrokerUntilItIsResumed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, unordered := range []bool{false, true} {
 		for group, query := range map[string]string{"g": "consumerGroup=g&subscriptionMode=all", wire.QueueModeGroup: "x=1"} {

@@ -16,6 +16,7 @@ import (
 // A gateway ends a poll by closing its sending side. Whenever that meets a push, the message is either in the poll's
 // response or goes to the next poll without waiting for a lease.
 func TestAHalfClosedPollDeliversOrReleases(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _ := observe(t)
 	w.one("q", "first")

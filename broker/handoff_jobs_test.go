@@ -130,6 +130,7 @@ func TestAJobLeasedInItsPushHoldsItsIDUntilItFinishes(t *testing.T) {
 }
 
 func TestWorkersOnTwoBrokersGetEachSingleJobOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const jobs = 120
 	a, b := pair(t)

@@ -82,6 +82,7 @@ func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
 }
 
 func TestManyDisconnectedPollsLeakNothing(t *testing.T) {
+	testkit.SkipIfShort(t)
 	w := setup(t, nil)
 	w.pop("q") // warms up the ready set and the pool
 	w.client.CloseIdleConnections()

@@ -38,6 +38,7 @@ func TestPollWhoseLastClaimFailedIsDegraded(t *testing.T) {
 }
 
 func TestRefusedConnectionsAreNoOutage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, server, _ := beside(t, 16, func(s *store.Store) Deps { return Deps{Store: s} })
 	server.Exec("ALTER SYSTEM SET max_connections = 3")
@@ -72,6 +73,7 @@ func TestRefusedConnectionsAreNoOutage(t *testing.T) {
 
 // Slow commits can occupy the whole pool.
 func TestBusyPoolIsNoOutage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _, _ := beside(t, 2, unprobed)
 	for range 2 {
@@ -88,6 +90,7 @@ func TestBusyPoolIsNoOutage(t *testing.T) {
 }
 
 func TestARefusedLoginIsAnOutageThatOnlyOperatorsCanName(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, server, _ := beside(t, 4, func(s *store.Store) Deps { return Deps{Store: s} })
 	w.one("q", "1")

@@ -123,6 +123,7 @@ func (p kafkaProducer) wantStored(want string) {
 }
 
 func TestKafkaDuplicatesAreVerified(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	p := newKafkaProducer(t)
 	other := p

@@ -29,6 +29,7 @@ func defaultPool(t *testing.T) *pgxpool.Pool {
 }
 
 func TestTheDefaultPoolRunsFourStatementsOfEachKindAtOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := defaultPool(t)
 	db := &bundleGate{Store: store.New(pool)}
@@ -114,6 +115,7 @@ func (s *slowJobs) AckBundle(ctx context.Context, groups []store.AckGroup) ([]st
 }
 
 func TestTheDefaultPoolRunsEightSlowStatementsOfJobQueuesAtOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := defaultPool(t)
 	db := &slowJobs{Store: store.New(pool)}

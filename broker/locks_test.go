@@ -59,6 +59,7 @@ func (q tenantQueue) polling() func() {
 }
 
 func TestOneTenantsLocksDoNotStopAnother(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const success = `"success":true`
 	complete := func(q tenantQueue) func() { return q.acking("", "completed", success) }

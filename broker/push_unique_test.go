@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/broker/internal/jobid"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -47,6 +48,7 @@ func (w *world) wantIDWarning(a answer, want string) {
 }
 
 func TestDedupUntilFreesAnID(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, unordered := range []bool{false, true} {
 		a, b := pairWithTimers(t)
@@ -81,6 +83,7 @@ func TestDedupUntilFreesAnID(t *testing.T) {
 }
 
 func TestConcurrentUniquePushesStoreOneJob(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pairWithTimers(t)
 	a.unordered()

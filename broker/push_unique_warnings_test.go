@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/broker/internal/jobid"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -21,6 +22,7 @@ func (w *world) wantSlowGroups(ids, until string, want jobid.SlowGroups) {
 }
 
 func TestAPushNamesTheGroupThatHoldsItsID(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, unordered := range []bool{false, true} {
 		w, _ := pairWithTimers(t)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/findings"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // claimLog records when the database leased each job, and counts the statements that claim.
@@ -71,6 +72,7 @@ func runTenASecond(t testing.TB, jobs int) (used, statements float64) {
 }
 
 func TestARateLimitHoldsAcrossBrokers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	runTenASecond(t, 30)
 }
@@ -84,6 +86,7 @@ func BenchmarkRateLimit(b *testing.B) {
 }
 
 func TestJobsWaitForARateLimitWithoutAttemptsOrClaims(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b, log := pairLoggingClaims(t)
 	a.unordered(`"rateLimit":"3/h"`, `"maxBatch":2`)

@@ -433,6 +433,7 @@ func TestRedrivesAreListedNewestFirst(t *testing.T) {
 }
 
 func TestAQueueIsDeletedUnderItsRedrive(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "p", 200)
@@ -447,6 +448,7 @@ func TestAQueueIsDeletedUnderItsRedrive(t *testing.T) {
 
 // All operations that lock dead letters run concurrently, without a deadlock or a duplicate message.
 func TestConcurrentDeadLetterOperations(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	other := serve(t, w.pool, nil)
@@ -497,6 +499,7 @@ func TestConcurrentDeadLetterOperations(t *testing.T) {
 }
 
 func TestMaintenancePausesARedrive(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "p", 160) // four seconds' worth: it is paused long before its end

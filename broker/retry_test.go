@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
@@ -100,6 +101,7 @@ func TestEachMessageHasItsOwnRetriesAndAttemptsAndIsBilledOnce(t *testing.T) {
 }
 
 func TestADelayedRetryWakesAPollWhenItIsDue(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const delay, members = 400 * time.Millisecond, `"status":"failed","delayMs":400`
 	a, b := pair(t)
@@ -168,6 +170,7 @@ func TestOnlyThePartitionOfOneGroupWaitsForARetry(t *testing.T) {
 }
 
 func TestMovingTheCursorEndsTheWaitOnEveryBroker(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.Reused(t)
 	a, b := serve(t, pool, nil), serve(t, pool, nil)

@@ -134,6 +134,7 @@ func TestEveryTenantRouteWaitsForItsTurn(t *testing.T) {
 
 // After a restart, thousands of consumers register at once, and some get no turn in time.
 func TestAPollThatGetsNoTurnKeepsWaiting(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, noisy, _ := twoTenants(t)
 	var held []*fair.Turn[uuid.UUID]
@@ -229,6 +230,7 @@ func (s slowOverview) Overview(ctx context.Context, tenant uuid.UUID) (store.Ove
 }
 
 func TestOnlyLargeTenantsGetOlderStatistics(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)

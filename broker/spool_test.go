@@ -174,6 +174,7 @@ func TestMaintenanceDivertsPushesAndSurvivesARestart(t *testing.T) {
 
 // An idle broker drains its spool when maintenance is ended through another broker.
 func TestTheEndOfMaintenanceReachesAnIdleSpool(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	dir := t.TempDir()

@@ -41,6 +41,7 @@ func spoolOf(t *testing.T, dir string, records ...*spooling.Record) *spool.Spool
 }
 
 func TestReadOnlyDatabaseIsAnOutage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, server, _ := beside(t, 4, func(s *store.Store) Deps { return Deps{Store: s} })
 	w.push(items(item("q", "a", "1")))

@@ -76,6 +76,7 @@ func (c *metered) Write(b []byte) (int, error) {
 // spooled and later stored once, with or without a dedup window. An autoAck pop and an ack report an unknown outcome. A
 // poll keeps waiting. The database hangs until all have ended, so the test would block without the abort.
 func TestStatementsAreAbortedWhenTheDatabaseHangs(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, server, sent := beside(t, 8, unprobed)
 	w.do("POST", "/api/v1/configure", `{"queue":"plain","options":{"dedupWindowSeconds":0}}`).want(t, 200)
@@ -146,6 +147,7 @@ func TestStatementsAreAbortedWhenTheDatabaseHangs(t *testing.T) {
 
 // A broker detects the hang by itself, whichever of its statements is waiting.
 func TestHungDatabaseIsDetectedWithoutProbes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, server, _ := beside(t, 8, func(s *store.Store) Deps { return Deps{Store: s} })
 	w.one("q", "1")
@@ -177,6 +179,7 @@ func (s *lingerCounter) Lingering(ctx context.Context) (int, error) {
 // The server may execute a push long after the broker has lost its session. Without a dedup window, that would duplicate
 // what the drain has stored meanwhile.
 func TestTheDrainWaitsForALostSessionThatMayStillStore(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	db := new(lingerCounter)
 	w, server, sent := beside(t, 1, func(s *store.Store) Deps {

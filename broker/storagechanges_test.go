@@ -16,6 +16,7 @@ import (
 )
 
 func TestOnlyTenantsWithChangedStorageAreListed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	as := func(tenant uuid.UUID) []string {

@@ -86,6 +86,7 @@ func TestSixBrokersReadEachTimerOnce(t *testing.T) {
 }
 
 func TestTheTimersOfAFailedBrokerAreTakenOver(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, fault := range []string{"hangs", "loses its session"} {
 		t.Run(fault, func(t *testing.T) {

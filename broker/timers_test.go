@@ -48,6 +48,7 @@ func (w *world) switchTimers(body string) {
 }
 
 func TestTimersFireOnceWhileBrokersAndCancelsRace(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := setup(t, nil).pool
 	brokers := []*world{serveTimers(t, pool, nil), serveTimers(t, pool, nil), serveTimers(t, pool, nil)}

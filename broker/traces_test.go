@@ -111,6 +111,7 @@ func TestTracesRefuse(t *testing.T) {
 
 // Events go with the task of history once they are older than the broker keeps them.
 func TestOldTracesArePurged(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.TraceKeep, c.Janitor.Interval = 48*time.Hour, janitor.MinInterval })
 	w.one("orders", "a")

@@ -81,6 +81,7 @@ func work(t testing.TB, brokers []*world, path string, workers, total int, handl
 }
 
 func TestSlowJobsDelayNoOthers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, path := range map[string]string{"queue": "/queue/q?", "partition": "/queue/q/partition/p?", "namespace": "?namespace=n"} {
 		t.Run(name, func(t *testing.T) {
@@ -127,6 +128,7 @@ func TestAPushWakesAWaiterForEachJob(t *testing.T) {
 }
 
 func TestAFailedJobWaitsAloneAndEndsAsOneDeadLetter(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered(`"retryLimit":1`)
@@ -204,6 +206,7 @@ func TestOnlyTheJobOfAKilledWorkerReturns(t *testing.T) {
 }
 
 func TestMaxLeasesLimitsEachPartition(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	a.unordered(`"maxLeases":3`)

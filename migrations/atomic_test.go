@@ -37,6 +37,7 @@ func blockMigration(ctx context.Context, t *testing.T, conn *pgx.Conn, set migra
 const outdateRoutines = "UPDATE public.queengate_routines SET hash = '1'"
 
 func TestAnInterruptedMigrationChangesNoRoutine(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const versions = `SELECT md5((SELECT string_agg(name || hash, ' ' ORDER BY name) FROM public.queengate_routines) ||
 		(SELECT string_agg(xmin::text, ' ' ORDER BY oid) FROM pg_proc WHERE pronamespace::regnamespace::text LIKE 'queen%'))`

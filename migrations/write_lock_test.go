@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
@@ -80,6 +81,7 @@ delete_cluster(take_lease('wipe', 'h', '1 hour'), @cluster)
 set_tenant_status(@tenant, 'deleting'), delete_tenant(@tenant, true)`
 
 func TestHoldersOfTheWriteLockDoNotReadOtherTenantsRows(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("SELECT queengate.create_cell('eu2', 'http://127.0.0.1:1');" + benchdata.TenantsSQL(neighbours, "free", "eu1"))
@@ -134,6 +136,7 @@ func TestHoldersOfTheWriteLockDoNotReadOtherTenantsRows(t *testing.T) {
 }
 
 func TestARestorePostponesDeletionsInBatchesAndStartsNoneMeanwhile(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(benchdata.TenantsSQL(120, "free", "eu1"))

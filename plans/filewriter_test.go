@@ -343,6 +343,7 @@ func TestUnchangedFileIsRenewed(t *testing.T) {
 
 // TestAFileThatCannotBeWrittenIsCounted: the gateway serves on, and says that a start would fail.
 func TestAFileThatCannotBeWrittenIsCounted(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)

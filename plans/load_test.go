@@ -24,6 +24,7 @@ func (f *fixture) outdatedFile() File {
 }
 
 func TestStartWaitsForASlowFirstSession(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := setup(t, time.Hour)
 	pool, err := pg.Open(t.Context(), pg.Config{DSN: f.pool.Config().ConnString() + " connect_timeout=8", Admit: func(context.Context, *pgconn.PgConn) error {
@@ -93,6 +94,7 @@ func (c slowConn) Read(p []byte) (int, error) {
 }
 
 func TestLoadOutlastsItsTimeoutWhileRowsArrive(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.exec("INSERT INTO queengate.revoked_tokens (jti, expires_at) SELECT md5(n::text), now() FROM generate_series(1, 2000) n") // 110 kB

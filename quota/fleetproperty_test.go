@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -197,6 +198,7 @@ func eachFleet(t *testing.T, private bool, test func(*testing.T, *fleetRun), siz
 
 // Leases that are held while the bucket is full do not come on top of it.
 func TestABurstAfterQuietHoldsTheLeasesToo(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachFleet(t, false, func(t *testing.T, r *fleetRun) {
 		r.plan(400, 200)
 		for range 2 {
@@ -213,6 +215,7 @@ func TestABurstAfterQuietHoldsTheLeasesToo(t *testing.T) {
 }
 
 func TestAPlanEditKeepsTheFleetsBalance(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachFleet(t, false, func(_ *testing.T, r *fleetRun) {
 		r.plan(300, 600)
 		r.run(time.Second)
@@ -252,6 +255,7 @@ func TestARestartGivesNoTokens(t *testing.T) {
 
 // What was kept for a gateway that died never comes on top of what a full bucket holds.
 func TestTokensReservedForDeadGatewaysStayWithinThePlan(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachFleet(t, false, func(_ *testing.T, r *fleetRun) {
 		r.plan(100, 50)
 		r.run(time.Second)
@@ -273,6 +277,7 @@ func TestTokensReservedForDeadGatewaysStayWithinThePlan(t *testing.T) {
 
 // What was kept for a gateway that is back belongs to it: it may have spent it while nobody heard of it.
 func TestReservedTokensAreDroppedWhenTheGatewayReturns(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachFleet(t, false, func(t *testing.T, r *fleetRun) {
 		r.plan(90, 90)
 		r.offered = 4

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/internal/testkit/steady"
@@ -75,6 +76,7 @@ func allShardsServe(t *testing.T, addrs []string) bool {
 }
 
 func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, topology := range map[string]func(*testing.T) (explicit FleetOptions, entry, primary *redistest.Server){
 		"Redis Cluster": func(t *testing.T) (FleetOptions, *redistest.Server, *redistest.Server) {
@@ -163,6 +165,7 @@ func TestAnEvictionPolicyIsReported(t *testing.T) {
 }
 
 func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pair := func(t *testing.T, addresses ...*redis.Options) (gates []*Gate) {
 		store := meter.NewStore(pgtest.New(t, migrations.Gateway))

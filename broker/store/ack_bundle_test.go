@@ -10,11 +10,13 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestAckCannotTellAForeignPartitionFromAMissingOne(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	l := w.lane("a")

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -97,6 +98,7 @@ func TestAFailedStatementKeepsTheEarlierResultsOfItsBundle(t *testing.T) {
 }
 
 func TestCompletingAndClaimingStaysCheapUnderASnapshot(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	j, conn := w.newJobs(""), w.connect()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -60,6 +61,7 @@ func (q *crashQueue) wantOnlyPoisonDies(newPerTick int) {
 }
 
 func TestMoreSuspectsRunAsSuspectsComplete(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, create func(int) *crashQueue) {
 		for _, c := range []struct {
@@ -106,6 +108,7 @@ func TestAClaimThatIsTooLargeDoesNotCountAsAnAck(t *testing.T) {
 }
 
 func TestOnlyPoisonDiesAfterABadDeploy(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	forBothKinds(t, func(_ *testing.T, create func(int) *crashQueue) {
 		for _, crashes := range []int{4, 16} { // after 16, the next expiry of any job alone is decisive
@@ -143,6 +146,7 @@ func TestAnExpiryBesideOtherSuspectsDoesNotCount(t *testing.T) {
 }
 
 func TestRetryAllClearsSuspects(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, create func(int) *crashQueue) {
 		q := create(1)

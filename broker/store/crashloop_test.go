@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -145,6 +146,7 @@ func (q *crashQueue) tick(running []*crashJob, concurrency int) []*crashJob {
 }
 
 func TestOnlyTheJobThatCrashesItsWorkerDies(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, create func(int) *crashQueue) {
 		for _, c := range []struct{ limit, poison, healthy, workers, concurrency, newPerTick int }{
@@ -275,6 +277,7 @@ func TestAnotherBrokerAdmitsNoSecondSuspect(t *testing.T) {
 }
 
 func TestSuspectsStayApartAfterAnImport(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	forBothKinds(t, func(t *testing.T, create func(int) *crashQueue) {
 		q, target := create(0), newWorld(t)

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestDuplicateReportsTheLowestOriginal(t *testing.T) {
@@ -269,6 +271,7 @@ func TestRacingSessionsStoreEveryIDOnce(t *testing.T) {
 }
 
 func TestTheProbeEndsAtItsLastMatch(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := newWorld(t).newCaller(uuid.New(), "q")
 	c.exec(`INSERT INTO queen.log_txns SELECT $1, n, n, now(), substring(sha256(n::text::bytea) FOR 16) FROM generate_series(3, 50000) n`, c.jobs.ID)

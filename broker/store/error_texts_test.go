@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
@@ -51,6 +52,7 @@ func TestAMoveKeepsLongErrorTextsOfEarlierReleases(t *testing.T) {
 }
 
 func TestErrorTextsAreCutBetweenCharactersInSQLASCII(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newTransfer(t)
 	source.pool = pgtest.NewSQLASCII(t)

@@ -18,6 +18,7 @@ import (
 	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -583,6 +584,7 @@ func TestEveryMethodReadsOrIsHunted(t *testing.T) {
 // waits in a circle and nobody waits in vain, which is what the lock order of the schema promises. The bound on waits is
 // longer than any honest wait, and the server finds a circle after a second.
 func TestNobodyWaitsInACircle(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	cfg := w.pool.Config().Copy()

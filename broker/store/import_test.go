@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
@@ -166,6 +167,7 @@ func emptyPartitionAt(next int64) string {
 }
 
 func TestAnImportRegistersTheDefaultGroupOfAnOlderFile(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const registered = " FROM queen.group_registrations WHERE consumer_group = '__QUEUE_MODE__'"
 	w := newWorld(t)
@@ -180,6 +182,7 @@ func TestAnImportRegistersTheDefaultGroupOfAnOlderFile(t *testing.T) {
 }
 
 func TestAnImportRefusesOffsetsThatCouldOverflow(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	e := exportFilled(t, "INSERT INTO queen.log_partitions (queue_id, name) SELECT id, 'Default' FROM queen.queues ON CONFLICT DO NOTHING",
 		emptyPartitionAt(math.MaxInt64))
@@ -228,6 +231,7 @@ func TestAnImportCountsTheRows(t *testing.T) {
 }
 
 func TestTheWorkOfAnImportIsBoundedByItsRows(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	e := exportFilled(t, "DELETE FROM queen.log_consumers")
 	for _, column := range []string{"log_start", "txns_start"} {

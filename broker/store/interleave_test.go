@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -257,6 +258,7 @@ func retained(sc *scene) {
 
 // Two sessions at one partition, in every order of their steps: what comes of it is what comes of some order of the calls.
 func TestTwoSessionsInEveryOrderOfTheirSteps(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	back, end := wire.Seek{At: time.Unix(0, 0)}, wire.Seek{ToEnd: true}
 	for name, c := range map[string]struct {

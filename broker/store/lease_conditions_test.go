@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -62,6 +63,7 @@ var unorderedLeaseConditions = []struct {
 }
 
 func TestAllPathsAgreeOnWhenAPartitionMayBeLeased(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	conn := w.connect()

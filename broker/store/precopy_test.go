@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -205,6 +206,7 @@ func TestCopiedPartitionsAreFencedWithoutHarmToOtherTenants(t *testing.T) {
 }
 
 func TestAnAbandonedPrecopyLeavesNothingBehind(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	p := newPrecopy(t, 3)
 	p.source.track(1)

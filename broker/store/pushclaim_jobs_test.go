@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -106,6 +107,7 @@ func TestAPushToBothKindsOfQueueSurvivesItsJobClaim(t *testing.T) {
 }
 
 func TestJobsLeasedInAPushMoveWithTheirTenant(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	p := newPrecopy(t, 0)
 	finished, running, untouched := p.newQuietJobs(""), p.newQuietJobs(""), p.newQuietJobs("")

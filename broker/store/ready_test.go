@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -149,6 +150,7 @@ func TestACachedSegmentOfAnotherIncarnationIsReadAgain(t *testing.T) {
 }
 
 func TestAReadyClaimTakesWhatTheGeneralOneTakes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -190,6 +192,7 @@ func TestAReadyClaimTakesWhatTheGeneralOneTakes(t *testing.T) {
 
 // Versions made by an open transaction cannot be pruned, like those that a backup's snapshot keeps.
 func TestPushClaimAndAckDoNotReadOldRowVersions(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := worldOn(t, pgtest.New(t, migrations.Broker))
 	l, c := w.seededLane("a")

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -90,6 +91,7 @@ func (w *world) toRead(queue *Queue, group string, lanes map[string]lane) (ring 
 // Whether the cursors of a group are made with its registration, in steps, or by its claims, and whatever is written
 // meanwhile: it starts at the same messages, and the same wait for it.
 func TestWhereAGroupStartsDoesNotDependOnWhoMakesItsCursors(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	hourAgo := time.Now().Add(-time.Hour)
 	at := func(minute int) time.Time { return hourAgo.Add(time.Duration(minute) * time.Minute) }

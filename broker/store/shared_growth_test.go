@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -67,6 +68,7 @@ func (w *world) rowsRead(f func()) (rows map[string]int) {
 }
 
 func TestSharedCommitsDoNotReadOtherQueues(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, err := pg.Open(t.Context(), pg.Config{DSN: pgtest.DSN(t, migrations.Broker), MaxConn: 1})
 	if err != nil {

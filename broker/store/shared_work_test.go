@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // setEveryColumn gives the value to each of the tenant's columns of that type, except ids, as far as the constraints allow.
@@ -31,6 +32,7 @@ func (w *world) setEveryColumn(tenant uuid.UUID, columnType string, value any) {
 
 // Earlier releases imported any value. Trim and FireTimers can fail, and their callers isolate the partition.
 func TestAbsurdValuesOfOneTenantFailNoSharedStatement(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, c := range []struct {
 		count int64

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/joblist"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -96,6 +97,7 @@ func (w *world) timerBacklog(n int) []jobRead {
 }
 
 func TestTimerStatementsDoNotReadABacklog(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	reads := w.timerBacklog(25_000)

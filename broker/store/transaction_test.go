@@ -15,6 +15,7 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -439,6 +440,7 @@ func TestTwoTransactionsRace(t *testing.T) {
 // A crowd of transactions, pushes, acks and claims on few partitions: no deadlock reaches a caller, and in the end every
 // offset is there once, every id once, and no cursor is beyond its log.
 func TestNoDeadlockReachesAClient(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	const lanes, workers = 6, 8

@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -29,6 +30,7 @@ func rulesFor(at Pair, until wire.DedupUntil, segs ...Segment) *jobid.Rules {
 }
 
 func TestTheCostOfCheckingIDs(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const finished = 50_000 // their hashes fill about 500 pages
 	c := worldOn(t, pgtest.New(t, migrations.Broker)).newCaller(uuid.New(), "q")
@@ -71,6 +73,7 @@ FROM generate_series(100, 200099) n GROUP BY n / 100`, c.jobs.ID)
 }
 
 func TestIDsInALongBacklog(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := longBacklog(t)
 	// Bytes that mean something in a LIKE pattern must match only themselves.

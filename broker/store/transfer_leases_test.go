@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -28,6 +29,7 @@ func (w *world) moveAway(t *testing.T, ahead time.Duration) *world {
 }
 
 func TestAMoveNeverShortensALease(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for ahead, atLeast := range map[time.Duration]time.Duration{time.Hour: 0, -time.Hour: time.Hour} {
 		w := newWorld(t)
@@ -54,6 +56,7 @@ func TestAMoveNeverShortensALease(t *testing.T) {
 }
 
 func TestAJobThatAnOlderMoveStrandedReturns(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, repair := range map[string]func(*testing.T, *world) *world{
 		"migration": func(t *testing.T, w *world) *world {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
@@ -51,6 +52,7 @@ func TestAnAckThatMatchesSeveralLeasesIsRefused(t *testing.T) {
 }
 
 func TestDeadLettersBeyondTheMemoryLimitTakeAnotherCommit(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	j := newWorld(t).newJobs("")
 	var groups []AckGroup

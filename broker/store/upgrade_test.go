@@ -22,6 +22,7 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -218,6 +219,7 @@ func oldStatements(t *testing.T, release string) (all []oldStatement) {
 // While a cell is upgraded its brokers are of two releases on one schema, the newer one. What the older ones say must
 // mean there what it meant before: same types, same columns, same effects as far as arguments of nothing show them.
 func TestBrokersOfTheReleaseBeforeWorkOnThisSchema(t *testing.T) {
+	testkit.SkipIfShort(t)
 	forBaselines(t, statementsStillWork)
 }
 
@@ -300,7 +302,10 @@ func nothing(t *testing.T, of string) string {
 }
 
 // What the release before stored is still there, and this release reads it.
-func TestTheDataOfTheReleaseBeforeIsKept(t *testing.T) { forBaselines(t, dataIsKept) }
+func TestTheDataOfTheReleaseBeforeIsKept(t *testing.T) {
+	testkit.SkipIfShort(t)
+	forBaselines(t, dataIsKept)
+}
 
 func dataIsKept(t *testing.T, release string) {
 	conn := before(t, release)

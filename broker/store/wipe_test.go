@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -240,6 +241,7 @@ func TestAWipeLeavesNothingOfTheTenantAndAllOfTheOthers(t *testing.T) {
 
 // A wipe that stops anywhere is gone on with by calling it again; every step is small.
 func TestAWipeGoesOnWhereItStopped(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	tables := w.tenantTables()
@@ -333,6 +335,7 @@ func TestATenantThatWritesDuringItsWipeBeginsAnew(t *testing.T) {
 
 // Trace events go by their age, with their names; the others stay.
 func TestOldTracesArePurged(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	l := w.lane("p")
@@ -364,6 +367,7 @@ func TestOldTracesArePurged(t *testing.T) {
 // A closed tenant creates nothing any more, whoever was about to: those who came before are wiped, those who come after
 // are refused, and a wipe that has said it is done stays true.
 func TestAClosedTenantNeverBeginsAgain(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	of := w.fill("tenant")

@@ -3,11 +3,14 @@ package e2e
 import (
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // In these tests Mallory administers only the tenant's first cluster, and is shown every link that she issues.
 
 func TestLoginRightsDoNotReachWhoeverChoseThePassword(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	dev, _ := op.newTenant()
@@ -59,6 +62,7 @@ func TestLoginRightsDoNotReachWhoeverChoseThePassword(t *testing.T) {
 }
 
 func TestLoginLimitedKeyCannotReachAnOperator(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

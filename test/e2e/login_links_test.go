@@ -2,9 +2,12 @@ package e2e
 
 import (
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestLoginResetLinkEndsWhenTheAccountGainsRights(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -95,6 +96,7 @@ func TestLoginUpgradesBcryptHashes(t *testing.T) {
 }
 
 func TestLoginDashboardReadsBypassThePlan(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug := uniqueSlug()

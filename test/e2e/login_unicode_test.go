@@ -4,9 +4,12 @@ import (
 	"net/url"
 	"slices"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestLoginAddressHasOneForm(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

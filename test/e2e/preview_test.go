@@ -42,6 +42,7 @@ func (a adminClient) preview(plan string, patch any) (r adminReply) {
 // Each limit is previewed after two requests and then applied. A twin cluster that sends the same two requests must be
 // refused as predicted, and the refusal must be explained and counted.
 func TestPreviewAndRefusalOfEachLimit(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := shared(t)
 	const (

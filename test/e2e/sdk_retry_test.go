@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // client is an SDK of a dialect that talks to the cluster.
@@ -38,6 +40,7 @@ func bound(t *testing.T) context.Context {
 
 // Whoever is told to wait and waits as its SDK does, a fifth less than it was told, gets through in its ten attempts.
 func TestSDKsThatAreToldToWaitSucceed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachDialect(t, `{"max_req_per_sec":1,"req_burst":2}`, func(t *testing.T, c *cluster, s *sdk) {
 		ctx := bound(t)
 		push := func(i int) *failure {
@@ -103,6 +106,7 @@ func TestSDKWorkersOutliveARateLimit(t *testing.T) {
 
 // A 403 is for what needs a person: it ends a call at once and a worker too. The one that polls on is held back.
 func TestSDKsEndOnA403(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachDialect(t, "", func(t *testing.T, c *cluster, s *sdk) {
 		c.push(t, items("q", "p", "t", 1))
 		c.exec(t, `SELECT queengate.set_cluster_status($1::uuid, 'suspended')`, c.id)
@@ -130,6 +134,7 @@ func TestSDKsEndOnA403(t *testing.T) {
 
 // What can never pass is a 413 that says what could: nobody repeats it.
 func TestSDKsEndOnA413(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachDialect(t, `{"max_msgs_per_sec":5,"msgs_burst":5,"max_payload_bytes":100}`, func(t *testing.T, c *cluster, s *sdk) {
 		for what, body := range map[string]any{
 			"batch_exceeds_burst": items("q", "p", "t", 6),
@@ -149,6 +154,7 @@ func TestSDKsEndOnA413(t *testing.T) {
 
 // An empty poll is polled again, for as long as it takes.
 func TestSDKsPollAgainAfterA204(t *testing.T) {
+	testkit.SkipIfShort(t)
 	eachDialect(t, "", func(t *testing.T, c *cluster, s *sdk) {
 		polled := make(chan struct{})
 		send := s.send

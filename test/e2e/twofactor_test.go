@@ -1,6 +1,10 @@
 package e2e
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
+)
 
 const (
 	putTwoFactor = "PUT /api/console/two-factor"
@@ -17,6 +21,7 @@ func (a adminClient) wantEnrolment() {
 }
 
 func TestRequiredSecondFactorBlocksUntilEnrolment(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, queues := op.newTenant()
