@@ -5,6 +5,7 @@ SHELL := /bin/bash
 BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 GOTEST := scripts/gotest.sh
+PROGRESS := scripts/progress.sh
 ALL_TAGS := system,long,compat,deploy,django,rust,celery
 WEB := dashboard/web
 MANUAL := internal/manual/static/dist
@@ -22,7 +23,7 @@ ARGS ?=
 SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 
 .PHONY: FORCE help build dashboard manual sdk-packages run install dist cross compat compat/quick fuzz bench
-.PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
+.PHONY: test test/rest test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/celery test/django test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
 .PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup ci-setup sdk-setup test-setup
@@ -40,8 +41,10 @@ help: ## print this help
 	@awk -F ':.*## ' '/^[a-z0-9\/-]+:.*## /{printf "  %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## build queengate and queenctl into bin/, with the dashboard, the manual and the SDK packages if Node is available
-	@$(MAKE) --no-print-directory -k -j2 dashboard manual sdk-packages || echo "The dashboard, the manual or the SDK packages were not built; continuing. Everything else works without them." >&2
-	go build -o bin/ ./cmd/...
+	@$(PROGRESS) "building the dashboard, the SDK packages and the manual, which compiles most of the gateway" \
+		$(MAKE) --no-print-directory -k -j2 dashboard manual sdk-packages || echo "The dashboard, the manual or the SDK packages were not built; continuing. Everything else works without them." >&2
+	@echo "Compiling queengate and queenctl."
+	@$(PROGRESS) "compiling queengate and queenctl" go build -o bin/ ./cmd/...
 
 dashboard: dashboard/static/dist/broker.html ## build the dashboard, which the next Go build embeds
 
@@ -111,7 +114,7 @@ test/%/node_modules/.packages: test/%/package-lock.json | need-node
 	@touch $@
 
 run: ## build, then run everything on this machine; ARGS="--http 127.0.0.1:8081" passes flags
-	@scripts/need.sh postgres curl
+	@$(PROGRESS) "installing PostgreSQL" scripts/need.sh postgres curl
 	@scripts/need.sh jq || echo "Only the examples in the manual need jq; continuing." >&2
 	@$(MAKE) --no-print-directory build
 	@exec $(BIN) up $(ARGS)
@@ -179,13 +182,18 @@ ci-setup: test-setup
 	@scripts/need.sh python-lint
 
 # A test's build tag decides its group; see docs/testing.md. Many tests wait for leases, so more run at once than there are cores.
-test: rel-test ## the default group of tests, which needs only Go, PostgreSQL and Redis; ARGS passes flags to go test
+test: ## the quick tests of the gateway and the broker, which need only Go, PostgreSQL and Redis; ARGS passes flags to go test
+	@$(PROGRESS) "installing PostgreSQL and Redis" scripts/need.sh postgres redis
+	@echo "Compiling and running the quick tests. The first run takes several minutes; later runs reuse its results."
+	@$(PROGRESS) "compiling and running the tests" $(GOTEST) quick -p 3 -parallel 4 $(ARGS)
+
+test/rest: $(if $(PACKAGES),,rel-test) ## the rest of the default group: slow tests, the other packages and the harnesses
 	@scripts/need.sh postgres redis
-	$(GOTEST) default -p 3 -parallel 4 $(ARGS)
+	$(GOTEST) rest -p 3 -parallel 4 $(ARGS)
 
-test/all: test test/system test/long ## all three groups, with the SDK, client and browser tests
+test/all: test test/rest test/system test/long ## all three groups, with the SDK, client and browser tests
 
-test/go: test test/system-go test/long-go ## the same without the browser tests
+test/go: test test/rest test/system-go test/long-go ## the same without the browser tests
 
 test/race: ## the default group with the race detector
 	@scripts/need.sh postgres redis cc

@@ -25,7 +25,7 @@ jobs:
           - .ci/run all mutant-tests
           - .ci/run all mutant-runs
           - make fuzz FUZZTIME=1m
-          - make test test/long RAPID_SEED=0 RAPID_CHECKS=300
+          - make test test/rest test/long RAPID_SEED=0 RAPID_CHECKS=300
           - go run golang.org/x/vuln/cmd/govulncheck@latest ./...
     runs-on: ubuntu-latest
     timeout-minutes: 300

@@ -17,23 +17,33 @@ var notInCI = map[string]string{
 	"deploy/render_deploy_test.go": "make test/deploy installs Helm",
 }
 
-// TestCIRunsEveryTestFile asks make for the commands of CI's steps, and each call of gotest.sh among them for its files.
-func TestCIRunsEveryTestFile(t *testing.T) {
-	t.Parallel()
-	top, err := filepath.Abs("../..")
+func checkout(t *testing.T) string {
+	t.Helper()
+	top, err := filepath.Abs(repositoryRoot)
 	if err != nil {
 		t.Fatal(err)
 	}
-	shell := func(command string) string {
-		cmd := exec.Command("bash", "-c", command)
-		cmd.Dir, cmd.Stderr = top, os.Stderr
-		cmd.Env = append(os.Environ(), "LIST_FILES=1", "PWD="+top, "PACKAGES=", "ARGS=", "MAKEFLAGS=")
-		out, err := cmd.Output()
-		if err != nil {
-			t.Fatalf("%s: %v", command, err)
-		}
-		return string(out)
+	return top
+}
+
+// shellInCheckout runs a command that must succeed, without the variables that narrow a run, and returns its output.
+func shellInCheckout(t *testing.T, command string) string {
+	t.Helper()
+	cmd := exec.Command("bash", "-c", command)
+	cmd.Dir, cmd.Stderr = checkout(t), os.Stderr
+	cmd.Env = append(os.Environ(), "PWD="+cmd.Dir, "PACKAGES=", "ARGS=", "MAKEFLAGS=", "PROGRESS_SECONDS=3600")
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v", command, err)
 	}
+	return string(out)
+}
+
+// TestCIRunsEveryTestFile asks make for the commands of CI's steps, and each call of gotest.sh among them for its files.
+func TestCIRunsEveryTestFile(t *testing.T) {
+	t.Parallel()
+	top := checkout(t)
+	shell := func(command string) string { return shellInCheckout(t, "export LIST_FILES=1; "+command) }
 	commands := strings.ReplaceAll(shell("make --dry-run $(DRY_RUN=1 .ci/run all)"), "scripts/compat.sh", readFile(t, "scripts/compat.sh"))
 	commands = regexp.MustCompile(`scripts/with-postgres\.sh \d+`).ReplaceAllString(commands, "") // listing files needs no server
 	var selected string
