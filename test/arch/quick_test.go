@@ -31,7 +31,8 @@ var (
 // defaultTests parses the files of the default group. It reports every use of -short that gotest.sh would not find.
 func defaultTests(t *testing.T) (tests []defaultTest) {
 	t.Helper()
-	files := strings.Split(strings.TrimSpace(shellInCheckout(t, "LIST_FILES=1 scripts/gotest.sh default")), "\n")
+	const bothModules = "export LIST_FILES=1; scripts/gotest.sh default && cd test/reliability && ../../scripts/gotest.sh default"
+	files := strings.Split(shellInCheckout(t, bothModules), "\n")
 	for _, name := range sourceFiles(t) {
 		if path.Ext(name) != ".go" || name == "internal/testkit/short.go" {
 			continue
