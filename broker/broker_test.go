@@ -240,6 +240,7 @@ func TestExtendKeepsALease(t *testing.T) {
 }
 
 func TestOptionsGateDelivery(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	configure := func(queue, options string) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
@@ -142,6 +143,7 @@ func checkBrowsedStatuses(t *testing.T, w *world) {
 }
 
 func TestBrowsingMergesPartitionsNewestFirst(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	const rounds, partitions = 30, 5

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // conflated is the part of a pop response that concerns conflation and autopilot.
@@ -125,6 +127,7 @@ func TestConflatingRepliesAreBounded(t *testing.T) {
 }
 
 func TestAutopilotChoosesUnsetOptions(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	for p := range 8 {
@@ -161,6 +164,7 @@ func TestAutopilotChoosesUnsetOptions(t *testing.T) {
 }
 
 func TestAutopilotServesConsumersWithoutAGroup(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const partitions = 60
 	w := setup(t, nil)

@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestAParkedPollGetsASuspectWhenItsTurnComes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, options := range []string{`{}`, `{"unordered":true}`} {
 		t.Run(options, func(t *testing.T) {
@@ -66,6 +69,7 @@ func TestASuspectsAckMakesTheNextOnesReady(t *testing.T) {
 }
 
 func TestSuspectsAreListedAndCanBeRetried(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	withSuspects(t, func(t *testing.T, w *world) {
 		wantListed := func(n int) {

@@ -130,6 +130,7 @@ func TestAReplayIsOneMoveToTheTail(t *testing.T) {
 }
 
 func TestConcurrentReplaysMoveOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	other := serve(t, w.pool, nil)

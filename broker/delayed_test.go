@@ -39,6 +39,7 @@ func (w *world) wantStatuses(want string, ops ...string) []wire.TimerResult {
 }
 
 func TestADelayedPushIsStoredOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pairWithTimers(t)
 	a.one("q", "plain")

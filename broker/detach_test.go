@@ -50,6 +50,7 @@ func TestAParkedPollKeepsNoGoroutine(t *testing.T) {
 // Pushes one message at a time to many polls on keep-alive connections. Each message reaches one poll, and every response
 // belongs to a poll.
 func TestDetachedPollsAreServedOnceEach(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	const crowd, messages = 8, 200

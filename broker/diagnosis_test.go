@@ -330,6 +330,7 @@ func TestBacklogHistory(t *testing.T) {
 }
 
 func TestSignaturesKeepStatusCodesApart(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	want := map[string]int{}

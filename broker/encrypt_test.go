@@ -157,6 +157,7 @@ func TestWithoutAKeyAPushToAnEncryptedQueueIsRefused(t *testing.T) {
 
 // Brokers cache queues, so a broker without a key may learn of the flag late. It must not store plaintext meanwhile.
 func TestEncryptionFlagAppliesDespiteStaleCaches(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	keyless, other := serve(t, w.pool, nil), serve(t, w.pool, with(testKey(t, 1)))

@@ -54,6 +54,7 @@ func ephemeralCell(t *testing.T) (owner, second, third *world) {
 }
 
 func TestEphemeralRoutesWorkThroughAnyBroker(t *testing.T) {
+	testkit.SkipIfShort(t)
 	a, b, c := ephemeralCell(t)
 	b.ephemeral("POST configure", `{"queue":"q","options":{"ttlSeconds":99}}`, 201, `"ttlSeconds":99`)
 	c.ephemeral("POST configure", `{"queue":"q","options":{"maxLength":2}}`, 201, `"maxLength":2,"policy":"reject","ttlSeconds":0`)
@@ -112,6 +113,7 @@ func TestEphemeralBadInputWritesNothing(t *testing.T) {
 }
 
 func TestEphemeralWaitingPops(t *testing.T) {
+	testkit.SkipIfShort(t)
 	a, b, c := ephemeralCell(t)
 	const wait = "pop?queue=q&wait=true&timeout=80000"
 	for _, w := range []*world{a, b} {

@@ -86,6 +86,7 @@ func (w *world) awaitExtensions(n int) {
 }
 
 func TestExtensionsShareCommits(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, db := serveStalled(t, nil)
 	w.unordered()
@@ -249,6 +250,7 @@ func TestAJobIsNotDeadLetteredWhileItsExtensionWaits(t *testing.T) {
 }
 
 func TestExtendRefusesAnExpiredLeaseWithAnyStore(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	type custom = Store // has only the public interface's methods
 	pool := pgtest.Reused(t)

@@ -5,9 +5,12 @@ import (
 	"regexp"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestExtremeTimesAreReturnedAsValidTimestamps(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.pushNumbered("p", 1)

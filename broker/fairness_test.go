@@ -105,6 +105,7 @@ func (w *world) cachePartitions(tenant uuid.UUID, queue string, n int) {
 
 // However much one tenant has waiting, all of another tenant's work is in the next bundle.
 func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)
@@ -219,6 +220,7 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 
 // The tenant's row is locked, so all its requests to create partitions block.
 func TestCreatingPartitionsDoesNotExhaustThePool(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)

@@ -185,6 +185,7 @@ func TestFetchThatRacesRetentionTwiceIsOutOfRange(t *testing.T) {
 }
 
 func TestFetchWaits(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	other := serve(t, w.pool, nil)

@@ -79,6 +79,7 @@ func TestAPausedGroupGetsNothingFromAnyBrokerUntilItIsResumed(t *testing.T) {
 }
 
 func TestANamespacePollSkipsAPausedQueueAndWakesWhenItIsResumed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	const poll = "/api/v1/pop?namespace=n&consumerGroup=g&subscriptionMode=all&autoAck=true"
@@ -99,6 +100,7 @@ func TestANamespacePollSkipsAPausedQueueAndWakesWhenItIsResumed(t *testing.T) {
 }
 
 func TestAPauseHoldsInThePushsCommit(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, db := caughtUp(t)
 	poll := w.parks("q?batch=1")
@@ -115,6 +117,7 @@ func TestAPauseHoldsInThePushsCommit(t *testing.T) {
 }
 
 func TestAPauseHoldsForTheNextBatch(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, settle := range settleWays {
 		t.Run(name, func(t *testing.T) {

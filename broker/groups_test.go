@@ -148,6 +148,7 @@ func TestSeekReachesOtherBrokers(t *testing.T) {
 // A group is deleted repeatedly while its consumers run on two brokers. Each time, all messages are redelivered, none is
 // lost, and acks under earlier leases are refused.
 func TestAGroupIsDeletedWhileItsConsumersRun(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	brokers := []*world{serve(t, pool, nil), serve(t, pool, nil)}
@@ -237,6 +238,7 @@ func TestParkedPopOfADeletedGroupRegistersAgain(t *testing.T) {
 }
 
 func TestAQueueIsDeletedWhileItsConsumersRun(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	here, there := serve(t, pool, nil), serve(t, pool, nil)
@@ -348,6 +350,7 @@ func TestGroupsOverHTTP(t *testing.T) {
 // A pop registers its group on a queue with more partitions than one commit creates cursors for. The group exists
 // immediately, and gets new messages on both brokers but no old ones.
 func TestAGroupBeginsAtOnceOnALargeQueue(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	noSeeding := func(c *Config) { c.Janitor.Interval = time.Hour }

@@ -51,6 +51,7 @@ func (w *world) handOver(poll <-chan popped, txn string) message {
 }
 
 func TestAMessageToAWaitingConsumerTakesThreeStatements(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	routine := regexp.MustCompile(`^SELECT set_config\('lock_timeout|queen\.((?:push|lease|claim|ack|seed)_\w+)\(`)
 	for unordered, want := range map[bool]string{false: "push_bundle lease_pushed ack_completed", true: "push_bundle lease_pushed_jobs ack_spans"} {
@@ -103,6 +104,7 @@ func TestEachPushedJobWakesOnePoll(t *testing.T) {
 }
 
 func TestAnAbandonedJobReturnsAfterOthersHaveFinished(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _ := quietJobs(t)
 	earlier := w.handOver(w.parks("q?batch=1"), "earlier")
@@ -160,6 +162,7 @@ func TestWorkersOnTwoBrokersGetEachSingleJobOnce(t *testing.T) {
 }
 
 func TestAnotherBrokerSettlesJobsLeasedInAPush(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	a.unordered()

@@ -115,7 +115,10 @@ func TestAParkedPollIsLeasedInThePushsCommit(t *testing.T) {
 	testkit.Eventually(w.t, testkit.Patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
 }
 
-func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) { onBothKinds(t, pushStoresNothing) }
+func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) {
+	testkit.SkipIfShort(t)
+	onBothKinds(t, pushStoresNothing)
+}
 
 func pushStoresNothing(t *testing.T, w *world, db *observedStore) {
 	poll := w.parks("q?batch=1")
@@ -135,7 +138,10 @@ func pushStoresNothing(t *testing.T, w *world, db *observedStore) {
 	w.wantOnly(w.receive("the poll", poll), "a")
 }
 
-func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) { onBothKinds(t, hangUpDuringThePush) }
+func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) {
+	testkit.SkipIfShort(t)
+	onBothKinds(t, hangUpDuringThePush)
+}
 
 func hangUpDuringThePush(t *testing.T, w *world, db *observedStore) {
 	defer w.dialPoll(longPoll + "&leaseSeconds=600").Close()

@@ -47,6 +47,7 @@ func TestDisconnectedClientReceivesNothing(t *testing.T) {
 
 // Races hang-ups against pushes. Whenever the client leaves, the message is redelivered immediately, not after its lease.
 func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	for i := range 40 {

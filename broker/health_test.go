@@ -19,6 +19,7 @@ import (
 
 // Only the claim fails here, so the broker itself sees no outage.
 func TestPollWhoseLastClaimFailedIsDegraded(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := serve(t, pgtest.New(t, migrations.Broker), nil)
 	w.one("q", "1")

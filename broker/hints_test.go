@@ -58,6 +58,7 @@ func only(t *testing.T, p popped) message {
 }
 
 func TestMeshAnnouncesPushes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	for name, path := range map[string]string{
@@ -104,6 +105,7 @@ func TestMeshAnnouncesAcksAndNacks(t *testing.T) {
 }
 
 func TestPollWakesWhenAnotherBrokersLeaseExpires(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	a.one("q", "m1")

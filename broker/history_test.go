@@ -134,6 +134,7 @@ func TestHistoryRecordsEachMinute(t *testing.T) {
 }
 
 func TestIdleQueuesWriteNothing(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	for i := range 20 {

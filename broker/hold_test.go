@@ -3,11 +3,14 @@ package broker
 import (
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 const holdForAnHour = `"status":"retry","delayMs":3600000,"holdPartition":true`
 
 func TestAHoldStopsOnePartitionForOneGroupUntilRetryAll(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b, log := pairLoggingClaims(t)
 	a.unordered()
@@ -36,6 +39,7 @@ func TestAHoldStopsOnePartitionForOneGroupUntilRetryAll(t *testing.T) {
 }
 
 func TestAHoldEndsAfterItsDelay(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered()

@@ -11,6 +11,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -109,6 +110,7 @@ func TestTheTenantComesFromTheTokenAlone(t *testing.T) {
 }
 
 func TestAuthorizationMatrix(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -21,6 +22,7 @@ func (w *world) act(action, body string, status int, want string) {
 }
 
 func TestRetryNowWakesAPollOnAnotherBroker(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	for _, id := range []string{"ordered", "unordered"} {
@@ -72,6 +74,7 @@ func TestCancelAJobInEachState(t *testing.T) {
 }
 
 func TestCancelsRaceWithWorkers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const total = 90
 	w := setup(t, nil)

@@ -69,6 +69,7 @@ func (w *world) runJob(partition, members string) {
 }
 
 func TestJobsInEveryState(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, unordered := range []bool{false, true} {
 		t.Run(fmt.Sprint("unordered=", unordered), func(t *testing.T) {
@@ -144,6 +145,7 @@ func TestJobsInEveryState(t *testing.T) {
 }
 
 func TestJobWaitsUntilEveryGroupHasFinishedIt(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	wantState := func(id, want string) {
@@ -192,6 +194,7 @@ func TestCancelledJobsLeaveTheLists(t *testing.T) {
 }
 
 func TestFiltersAgreeWithTheList(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered(`"leaseTime":3600`)
@@ -224,6 +227,7 @@ func TestFiltersAgreeWithTheList(t *testing.T) {
 
 // With 100 unordered partitions, a list first reads 64 offsets of each, and needs several queries for their states.
 func TestAListContinuesWithinASegment(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered()
@@ -245,6 +249,7 @@ func TestAListContinuesWithinASegment(t *testing.T) {
 }
 
 func TestSearchFollowsReplays(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered()

@@ -152,6 +152,7 @@ func TestKafkaDuplicatesAreVerified(t *testing.T) {
 
 // Batches of different lengths race for the same sequence numbers on two brokers.
 func TestOnlyOneOfRacingKafkaBatchesIsStored(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	p := newKafkaProducer(t)
 	brokers, stored := []kafkaProducer{p, p.onNewBroker(testKey(t, 1))}, ""

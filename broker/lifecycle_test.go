@@ -90,6 +90,7 @@ func TestADrainDoesNotWaitForRequestsThatDoNotArrive(t *testing.T) {
 }
 
 func TestReadinessFailsBeforeTheDrain(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.DrainDelay = 3 * time.Second })
 	if _, err := w.b.Serving(t.Context()); err != nil {

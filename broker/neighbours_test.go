@@ -122,6 +122,7 @@ func (c *sharedCell) deliver(push func(), tenants ...uuid.UUID) []string {
 }
 
 func TestANeighboursChangeAddsNoStatementToAMessage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := newSharedCell(t)
 	other := serve(t, c.pool, c.mint.tenancy)
@@ -148,6 +149,7 @@ func TestANeighboursChangeAddsNoStatementToAMessage(t *testing.T) {
 }
 
 func TestConcurrentTenantsAreLeasedInThePushsCommit(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := newSharedCell(t)
 	tenants := make([]uuid.UUID, 20)
@@ -216,6 +218,7 @@ func TestAMoveClearsOnlyItsTenantsCaches(t *testing.T) {
 }
 
 func TestMeshAnnouncesNewOptions(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	b.one("q", "first")

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -66,6 +67,7 @@ func TestCompletingJobsAndClaimingTheNextIsOneCall(t *testing.T) {
 }
 
 func TestAcksThatAClaimCannotCarryGetTheirOwnResult(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change          string

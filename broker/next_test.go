@@ -70,6 +70,7 @@ func twoPartitions(t *testing.T) (*world, *observedStore, message) {
 }
 
 func TestTheNextBatchIsLeasedInTheAcksCommit(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, settle := range settleWays {
 		t.Run(name, func(t *testing.T) {
@@ -96,6 +97,7 @@ func TestTheNextBatchIsLeasedInTheAcksCommit(t *testing.T) {
 
 // The lease ends without the broker's knowledge, so the claim joins a commit in which the ack fails.
 func TestARefusedAckGetsNoBatch(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, settle := range settleWays {
 		t.Run(name, func(t *testing.T) {

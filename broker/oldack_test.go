@@ -3,10 +3,13 @@ package broker
 import (
 	"fmt"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // TestAcksOfMessagesWithPurgedHashes acknowledges a batch whose lease is not cached, and whose first message has no hash any more.
 func TestAcksOfMessagesWithPurgedHashes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	for kind, options := range map[string]string{"ordered": `{}`, "unordered": `{"unordered":true,"maxBatch":2}`} {

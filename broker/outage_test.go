@@ -165,6 +165,7 @@ func TestLostAckResponseReportsUnknownOutcome(t *testing.T) {
 }
 
 func TestOutageIsReportedAndSurvived(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serve(t, pool, nil)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -46,6 +47,7 @@ func TestASlowReadIsNotAnOutage(t *testing.T) {
 }
 
 func TestListsOfPartitionsHavePagesAndWholeTotals(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	w := serveFrom(t, pool, store.New(pool), nil)

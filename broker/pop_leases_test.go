@@ -128,6 +128,7 @@ func TestLeasesRespectTheQueuesOptions(t *testing.T) {
 
 // A worker crashes whenever one of its leases has the poison message.
 func TestLeasesDeadLetterOnlyThePoisonMessage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, unordered := range []bool{false, true} {
 		t.Run(fmt.Sprint("unordered=", unordered), func(t *testing.T) {

@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestAnAckNeverHitsAnotherMessageWithTheSameID(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, options := range map[string]string{"ordered": ``, "unordered": `,"unordered":true,"maxBatch":10`} {
 		t.Run(name, func(t *testing.T) {

@@ -103,6 +103,7 @@ func TestConcurrentUniquePushesStoreOneJob(t *testing.T) {
 }
 
 func TestAJobFollowsItself(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _ := pairWithTimers(t)
 	commit := func(job message, items, timer string) answer {
@@ -129,6 +130,7 @@ func TestAJobFollowsItself(t *testing.T) {
 }
 
 func TestReplaceMovesADelayedJob(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pairWithTimers(t)
 	a.unordered()
@@ -145,6 +147,7 @@ func TestReplaceMovesADelayedJob(t *testing.T) {
 }
 
 func TestPushesWarnOfLostJobs(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _ := pairWithTimers(t)
 	w.unordered()
@@ -175,6 +178,7 @@ func TestPushesWarnOfLostJobs(t *testing.T) {
 }
 
 func TestRequestsFindTheRightJobOfAnID(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pairWithTimers(t)
 	a.unordered(`"retryBackoffMs":3600000`)

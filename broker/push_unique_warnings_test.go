@@ -50,6 +50,7 @@ func TestAPushNamesTheGroupThatHoldsItsID(t *testing.T) {
 }
 
 func TestAPushWarnsOfJobsOlderThanTheWindow(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _ := pairWithTimers(t)
 	w.unordered()
@@ -78,6 +79,7 @@ func TestAWarningCanQuoteAnyGroup(t *testing.T) {
 }
 
 func TestACancelWarnsOfAnotherJobWithItsID(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _ := pairWithTimers(t)
 	w.unordered()

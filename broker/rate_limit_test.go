@@ -142,6 +142,7 @@ func TestInvalidRateLimitsAreRefused(t *testing.T) {
 }
 
 func TestThrottledPartitionsDoNotHideAFreeOne(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const partitions = 24
 	pool, log := setup(t, nil).pool, new(claimLog)
@@ -190,6 +191,7 @@ func TestThrottledPartitionsDoNotHideAFreeOne(t *testing.T) {
 }
 
 func TestARestartedBrokerWakesWhenTheRateLimitRenews(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered(`"rateLimit":"1/2s"`)
@@ -201,6 +203,7 @@ func TestARestartedBrokerWakesWhenTheRateLimitRenews(t *testing.T) {
 }
 
 func TestAPeriodInMillisecondsPacesDeliveries(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b, log := pairLoggingClaims(t)
 	a.unordered(`"rateLimit":"1 / 0.1 seconds"`)

@@ -3,9 +3,12 @@ package broker
 import (
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestDepthWithoutAGroupFollowsTheReaders(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	shows := func(path, want string) {

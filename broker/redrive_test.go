@@ -67,6 +67,7 @@ func (w *world) drain(queue string) map[string][]string {
 }
 
 func TestRedriveKeepsOrderAndRate(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "one", 600)
@@ -109,6 +110,7 @@ func TestRedriveKeepsOrderAndRate(t *testing.T) {
 }
 
 func TestARedriveFilters(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		body string

@@ -28,6 +28,7 @@ func largePush(size int) string {
 }
 
 func TestPayloadRoutesShareTheResponseBudgetByTenant(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, func(c *Config) { m.tenancy(c); c.responseWait = time.Millisecond })
@@ -63,6 +64,7 @@ func TestPayloadRoutesShareTheResponseBudgetByTenant(t *testing.T) {
 
 // The push takes seconds of CPU time under the race detector, so this test does not share the processor with others.
 func TestStalledReaderHoldsItsBudgetUntilItHangsUp(t *testing.T) {
+	testkit.SkipIfShort(t)
 	w := setup(t, nil)
 	const size = 24 << 20 // more than socket buffers hold
 	w.push(largePush(size))
@@ -83,6 +85,7 @@ func TestStalledReaderHoldsItsBudgetUntilItHangsUp(t *testing.T) {
 }
 
 func TestLongListsShareTheResponseBudget(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)
@@ -112,6 +115,7 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 
 // Not parallel, and in a new database: the list must be read within httpapi.DBTimeout, also with the race detector.
 func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
+	testkit.SkipIfShort(t)
 	w := serve(t, pgtest.New(t, migrations.Broker), nil)
 	w.one("q", "a")
 	// JSON writes each < as six bytes, so few rows make a long response.

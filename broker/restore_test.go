@@ -89,6 +89,7 @@ func (w *world) wantLog(txn string, headers ...string) {
 }
 
 func TestTenantsStayApartWhenARestoreReusesIDs(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, restore := range map[string]func(*world){"swapped": (*world).swapDatabase, "in place": (*world).restoreInPlace} {
 		t.Run(name, func(t *testing.T) {
@@ -130,6 +131,7 @@ func TestACachedSegmentIsNotDeliveredInPlaceOfItsSuccessor(t *testing.T) {
 }
 
 func TestTheFeedClearsTheCachesAfterARestoreInPlace(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := serve(t, pgtest.New(t, migrations.Broker), nil)
 	w.one("q", "a")

@@ -341,6 +341,7 @@ func TestRefusalsHaveACode(t *testing.T) {
 }
 
 func TestAMessageReportsItsFailuresAndItsLastAttempt(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, kind := range []string{`"unordered":false`, `"unordered":true,"maxBatch":9`} {
 		w := setup(t, nil)

@@ -1,8 +1,13 @@
 package broker
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
+)
 
 func TestAParkedPollGetsTheMessageThatAWaitNoLongerBlocks(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct{ duringLease, duringWait func(*world) }{
 		"switch during the lease": {duringLease: func(w *world) { w.unordered() }},

@@ -92,6 +92,7 @@ func TestATenantsSlowRequestsUseOneConnectionAndDelayNobodyElse(t *testing.T) {
 
 // A route that is not scheduled would respond although its tenant has no turn left.
 func TestEveryTenantRouteWaitsForItsTurn(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, noisy, _ := twoTenants(t)
 	var held []*fair.Turn[uuid.UUID]

@@ -215,6 +215,7 @@ func TestAnythingButAPushFailsDuringAnOutage(t *testing.T) {
 }
 
 func TestFullSpoolRefusesPushes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: t.TempDir(), MaxBytes: 2000})}, nil)
@@ -421,6 +422,7 @@ func (s *frozen) Changes(ctx context.Context, window time.Duration) ([]store.Cha
 
 // Only the pushes in flight wait for a hung database. Later ones are spooled.
 func TestPushesDoNotWaitForAHungDatabase(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, _ := plug(t)
 	db := &frozen{Store: store.New(pool), reached: make(chan struct{}, 8), thaw: make(chan struct{})}

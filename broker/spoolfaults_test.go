@@ -64,6 +64,7 @@ func TestReadOnlyDatabaseIsAnOutage(t *testing.T) {
 }
 
 func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, table := range []string{"log_partitions", "log_segments"} {
 		t.Run(table, func(t *testing.T) {
@@ -104,6 +105,7 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 }
 
 func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, dir := pgtest.New(t, migrations.Broker), t.TempDir()
 	withKey := func(c *Config) { c.Encryption = ringOf(t) }
@@ -135,6 +137,7 @@ func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 }
 
 func TestRunningBrokerReplaysQuarantine(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, _, dir := setupWithSpool(t, func(c *Config) { c.Encryption = ringOf(t) })
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":0}}`).want(t, 200)

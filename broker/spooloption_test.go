@@ -27,6 +27,7 @@ func (w *world) refusedUnspooled(txn string, texts ...string) {
 }
 
 func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, cable, _ := setupWithSpool(t, nil)
 	const none = `"outcome":"none"`

@@ -35,6 +35,7 @@ func (s delayedPushes) PushBundle(ctx context.Context, segs []store.Segment) ([]
 }
 
 func TestSpoolEndsWhileProducersKeepPushing(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serveWith(t, pool, Deps{Store: delayedPushes{store.New(pool), 100 * time.Millisecond}, Spool: spoolOf(t, t.TempDir())}, nil)
@@ -90,6 +91,7 @@ func TestScheduleTicksDoNotWaitForTheSpool(t *testing.T) {
 }
 
 func TestTenantCannotFillTheSpool(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	checkSpoolShares(t, spool.Config{Dir: t.TempDir(), MaxBytes: 1 << 20}, func() {})
 }

@@ -3,10 +3,13 @@ package broker
 import (
 	"fmt"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // Earlier releases imported such rows. Each fault is in a partition of its own, ahead of the valid timer.
 func TestInvalidRowsDoNotHoldUpOtherTimers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := serveTimers(t, setup(t, nil).pool, nil)
 	w.switchTimers(`{"timersFire":false}`)

@@ -71,6 +71,7 @@ func (w *world) wantTimersFiredInOrder() {
 }
 
 func TestSixBrokersReadEachTimerOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := withPendingTimers(t)
 	var reads atomic.Int64
@@ -119,6 +120,7 @@ func TestTheTimersOfAFailedBrokerAreTakenOver(t *testing.T) {
 
 // Brokers up to 0.7.0 call the same routines without the locks, as does one whose store has no transactions.
 func TestTimersKeepTheirOrderBesideABrokerThatLocksNoShard(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := withPendingTimers(t)
 	type hidden = Store // a field with another name is not searched for features

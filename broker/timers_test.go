@@ -75,6 +75,7 @@ func TestTimersFireOnceWhileBrokersAndCancelsRace(t *testing.T) {
 }
 
 func TestLockedRowsDoNotHoldUpOtherTimers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := serveTimers(t, setup(t, nil).pool, nil)
 	for _, table := range []string{"log_partitions", "timers"} {

@@ -61,6 +61,7 @@ func (w *world) step(queue string, ops ...string) func() transacted {
 }
 
 func TestBundledTransactionsSucceedOrFailAlone(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, stalled, shared, open := stallBundles(t)
 	defer open()
@@ -160,6 +161,7 @@ func TestABundleWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 }
 
 func TestTransactionsOfUnorderedJobsShareACommit(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, stalled, shared, open := stallBundles(t)
 	defer open()

@@ -170,6 +170,7 @@ func TestPushesAndTransactionsShareTheDedupCache(t *testing.T) {
 }
 
 func TestARolledBackTransactionSaysWhy(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	unknown := fmt.Sprintf(`{"type":"ack","transactionId":"nowhere","partitionId":%q}`, uuid.NewString())
@@ -292,6 +293,7 @@ func TestATransactionOutlivesADeletedQueue(t *testing.T) {
 
 // Many concurrent transactions, pushes and acks: each message moves exactly once.
 func TestTransactionPipelineMovesEachMessageExactlyOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	const messages, partitions, workers = 120, 4, 6

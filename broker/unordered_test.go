@@ -171,6 +171,7 @@ func TestAFailedJobWaitsAloneAndEndsAsOneDeadLetter(t *testing.T) {
 }
 
 func TestARetryOrAnExpiryWakesAPollOnAnotherBroker(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	a.unordered()
@@ -186,6 +187,7 @@ func TestARetryOrAnExpiryWakesAPollOnAnotherBroker(t *testing.T) {
 }
 
 func TestOnlyTheJobOfAKilledWorkerReturns(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.Janitor = janitor.Config{Interval: janitor.MinInterval} })
 	w.unordered(`"retentionEnabled":true,"completedRetentionSeconds":1`)
@@ -237,6 +239,7 @@ func TestMaxLeasesLimitsEachPartition(t *testing.T) {
 }
 
 func TestTransactionsExtensionsAndNextOnAnUnorderedQueue(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	a, b := pair(t)
 	a.unordered()
@@ -344,6 +347,7 @@ func TestWhatCannotWorkOnAnUnorderedQueueIsRefused(t *testing.T) {
 
 // After an empty claim, a pop tries several partitions at once, in the order of their creation.
 func TestAPopPassesOverJobsThatAnotherBrokerHasFinished(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, query := range []string{"q?batch=9&partitions=4", "q?batch=9&partitions=4&autoAck=true"} {
 		pool := pgtest.Reused(t)

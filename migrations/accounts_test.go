@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestNoStatementGrantsPastTheCheck(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("SELECT queengate.grant_cluster_role($1, 'rob@rival.example', 'viewer')", w.rivalOne)

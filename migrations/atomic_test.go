@@ -69,6 +69,7 @@ func TestAnInterruptedMigrationChangesNoRoutine(t *testing.T) {
 }
 
 func TestAMigrationBacksOutOfADeadlockAndFinishes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	conn := connect(t, migrations.Broker)
 	exec(t, conn, outdateRoutines)
@@ -84,6 +85,7 @@ func TestAMigrationBacksOutOfADeadlockAndFinishes(t *testing.T) {
 
 // Migration 66 locks queues and then log_consumers. An ack locks them in the other order.
 func TestANumberedMigrationBacksOutBeforeARequestIsAborted(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	conn := connect(t)
 	schema, err := os.ReadFile("testdata/broker-3acd358.sql")

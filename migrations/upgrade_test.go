@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -70,6 +71,7 @@ func TestChangedRoutinesHaveANewGeneration(t *testing.T) {
 }
 
 func TestTheSchemaIsCheckedBeforeItIsUsed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const routines = "UPDATE public.queengate_routines SET hash = "
 	for rule, tc := range map[string]struct {
@@ -128,6 +130,7 @@ CREATE OR REPLACE FUNCTION queen.safe_time(OUT at timestamptz, OUT degraded bool
 }
 
 func TestTheTurnToMigrateIsWaitedForWithinBounds(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	conn := connect(t)
 	exec(t, conn, "SELECT pg_advisory_lock(778120010)")
@@ -176,6 +179,7 @@ func TestAMigrationGivesWayAndComesAgain(t *testing.T) {
 
 // The whole way: a table is taken for longer than a migration waits for it.
 func TestAMigrationIsNotLostToALongTransaction(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	ctx := t.Context()
 	conn := connect(t, migrations.Broker)

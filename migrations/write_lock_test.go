@@ -158,6 +158,7 @@ func TestARestorePostponesDeletionsInBatchesAndStartsNoneMeanwhile(t *testing.T)
 
 // Deleting a row looks for the rows that refer to it, under the write lock.
 func TestEveryReferenceHasAnIndex(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	if got := scan[[]string](newWorld(t), `SELECT array_agg(conname::text) FROM pg_constraint k WHERE contype = 'f'
 		AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = k.conrelid AND indkey[0] = ANY (k.conkey))`); len(got) > 0 {

@@ -38,6 +38,7 @@ func TestAckCannotTellAForeignPartitionFromAMissingOne(t *testing.T) {
 }
 
 func TestAckAnswersEveryGroupInOrder(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	var groups []AckGroup
@@ -228,6 +229,7 @@ func TestARepeatedTransactionIDMeansItsLowestMessageInTheSpan(t *testing.T) {
 }
 
 func TestAWideSearchIsAnsweredAlone(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	wide, narrow := w.lane("wide"), w.lane("narrow")
@@ -256,6 +258,7 @@ func TestAWideSearchIsAnsweredAlone(t *testing.T) {
 
 // Acks of overlapping sets of groups in any order must neither deadlock nor lose a move.
 func TestConcurrentAcksOfTheSameGroups(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	const n, sessions = 12, 8

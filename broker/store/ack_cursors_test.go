@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
@@ -18,6 +19,7 @@ func (j *jobs) runJob(offset int64, status wire.AckStatus) AckGroup {
 }
 
 func TestCompletingJobsOfManyPartitionsTakesTwoInnerStatements(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool, recorded := pgtest.Record(t, pgtest.Reused(t))
 	w := worldOn(t, pool)

@@ -20,6 +20,7 @@ func (j *jobs) completing(lease string, through int64) Claim {
 }
 
 func TestARunOfJobsIsOneRowAndKeepsItsLimits(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	conn := w.connect()

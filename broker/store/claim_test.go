@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/wire"
 )
@@ -183,6 +184,7 @@ func attemptsOf(c *Claimed) (attempts []int) {
 
 // A batch that grows with every redelivery must not grow its cursor's row without limit.
 func TestTheDeliveryHistoryIsBounded(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	l := w.lane("a")

@@ -181,6 +181,7 @@ func TestOnlyTheJobThatCrashesItsWorkerDies(t *testing.T) {
 }
 
 func TestSuspectsOverlapLessWithEachExpiry(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	forBothKinds(t, func(_ *testing.T, create func(int) *crashQueue) {
 		q := create(1)

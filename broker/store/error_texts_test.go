@@ -34,6 +34,7 @@ func (c *transferCell) moveTo(target *transferCell) {
 }
 
 func TestAMoveKeepsLongErrorTextsOfEarlierReleases(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newTransfer(t)
 	addDeadLetter(t, source.pool, source.tenant, "")

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
@@ -117,6 +118,7 @@ func TestANewRoutineOfPushesLeavesAGap(t *testing.T) {
 
 // Every change that can make a cache entry stale gives another version, and nothing else does.
 func TestConfigVersionMovesWithEveryChange(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWriter(t)
 	version := func() int64 {
@@ -170,6 +172,7 @@ func TestConfigVersionMovesWithEveryChange(t *testing.T) {
 
 // The feed walks the log of writes and then the rows it names: its cost follows what was written, not what exists.
 func TestChangesReadsOnlyWhatWasWritten(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWriter(t)
 	p := w.partition("q", "a")

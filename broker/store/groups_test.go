@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -119,6 +120,7 @@ SELECT $1, 'absent-' || i, 'g', 'new', now() FROM generate_series(1, $2::int) i`
 }
 
 func TestConcurrentRegistrationsSeedOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	var ls []lane

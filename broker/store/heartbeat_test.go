@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -204,6 +205,7 @@ func (w *world) delayStatements(delay time.Duration) {
 
 // A late statement has usually lost its caller. If it has not, its push or ack counts, and the next pop gets the message.
 func TestALateStatementGrantsNoLease(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	conn := w.connect()

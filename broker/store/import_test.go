@@ -205,6 +205,7 @@ func (w *world) counters(tenant uuid.UUID) (all string) {
 }
 
 func TestAnImportCountsTheRows(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newWorld(t), newWorld(t)
 	tenant := source.fill("exported").id

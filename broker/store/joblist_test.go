@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/joblist"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -144,6 +145,7 @@ func (w *world) buffersOf(r jobRead) (buffers float64) {
 }
 
 func TestJobListsDoNotReadTheBacklog(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	for _, r := range w.failingQueue(1) {
@@ -154,6 +156,7 @@ func TestJobListsDoNotReadTheBacklog(t *testing.T) {
 }
 
 func TestAPageOfDelayedJobsDoesNotReadTheOthers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	large, small := w.timerPartition(w.tenant, "large"), w.timerPartition(w.tenant, "small")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -37,6 +38,7 @@ func (h *hunter) kafkaCommit() *coordinator.Commit {
 
 // The group's row comes and goes meanwhile, because half the members leave again.
 func TestConcurrentJoinsLoseNoKafkaMember(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	const groups, members = 5, 12
@@ -217,6 +219,7 @@ func TestAKafkaGroupReadsEveryPartitionOfItsTopic(t *testing.T) {
 }
 
 func TestKafkaCommitMetadataIsLimitedPerTenant(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	lanes := w.newTopic(4)

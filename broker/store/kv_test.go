@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -92,6 +93,7 @@ func TestAKVResultSharesNoMemoryWithAnotherCall(t *testing.T) {
 }
 
 func TestKVCallsOfConcurrentSessionsAreSerializable(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	var sizes sync.Map
@@ -142,6 +144,7 @@ func TestAClosedTenantWritesNoKeys(t *testing.T) {
 
 // The same write goes through kv_apply on key "a" and, with a second operation, through withKV on key "b".
 func TestSimpleKVWritesMatchTheGeneralPath(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	rows := 0

@@ -8,11 +8,13 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 // Lag is arithmetic on cursors: what is behind them, and how old the first message of that is.
 func TestLagOfGroups(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	start := w.now().Add(-time.Hour)
@@ -101,6 +103,7 @@ func none(n int, err error) error {
 }
 
 func TestDepth(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	depth := func(group string) Depth {

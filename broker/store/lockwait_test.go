@@ -7,6 +7,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -69,6 +70,7 @@ func TestALockTimeoutKeepsTheResultsOfEarlierCommits(t *testing.T) {
 }
 
 func TestAnAckSetsItsLockTimeoutBeforeItsRoutineRuns(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	w.exec(`CREATE FUNCTION note_timeout() RETURNS trigger LANGUAGE plpgsql AS $$

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // needNoOwnerProbe lists the statements with a bigint parameter that TestStatementsCheckTheOwnerOfAnID leaves out.
@@ -49,6 +51,7 @@ var needNoOwnerProbe = []string{
 var featureSQLWithoutIDs = regexp.MustCompile(`queen\.(config_since|retry_jobs?|cancel_job|partition_named)\(|queen\.expired_groups|::xid8`)
 
 func TestEveryStatementWithAnIDHasAnOwnerProbe(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	conn := w.connect()

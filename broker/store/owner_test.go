@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/joblist"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -250,6 +251,7 @@ var uidProbes = []ownerProbe{
 }
 
 func TestStatementsCheckTheOwnerOfAnID(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	owner := w.newCaller(uuid.New(), "q")

@@ -261,6 +261,7 @@ func TestAnAbandonedPrecopyLeavesNothingBehind(t *testing.T) {
 }
 
 func TestRetentionDoesNotWaitForAFreeze(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	p := newPrecopy(t, 1)
 	neighbour := worldOn(t, p.pool)

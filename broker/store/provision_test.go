@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -89,6 +90,7 @@ func TestNamesNeverCrossTenants(t *testing.T) {
 }
 
 func TestCaps(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	var many []Pair
 	for i := range 3 {
@@ -170,6 +172,7 @@ func TestCapsAreExactUnderConcurrency(t *testing.T) {
 
 // The statistics say that a queue has one partition, as they do until the next ANALYZE after a wide queue is created.
 func TestProvisionDoesNotReadAQueuesOtherPartitions(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWriter(t)
 	for i := range 50 {

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -21,6 +22,7 @@ func publishAllTables(t *testing.T, pool *pgxpool.Pool) *pgxpool.Pool {
 }
 
 func TestRedeliveriesAndDeletionsWorkUnderAPublication(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := worldOn(t, publishAllTables(t, pgtest.New(t, migrations.Broker)))
 	for _, unordered := range []bool{false, true} {
@@ -48,6 +50,7 @@ func TestRedeliveriesAndDeletionsWorkUnderAPublication(t *testing.T) {
 }
 
 func TestAMoveWorksUnderAPublication(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newTransfer(t)
 	publishAllTables(t, target.pool)

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -229,6 +230,7 @@ func TestPushIgnoresCancelOnceItRuns(t *testing.T) {
 
 // Offsets are gapless and stamps monotone under many pushers that share partitions in different orders.
 func TestConcurrentPushersKeepOffsetsGapless(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWriter(t)
 	var ps []Partition

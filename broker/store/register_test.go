@@ -296,6 +296,7 @@ func TestANewSubscriptionDoesNotMoveOwedCursors(t *testing.T) {
 
 // Whoever deletes a group or its queue deletes what is owed, and nothing comes back.
 func TestWhatIsOwedGoesWithItsRegistration(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for name, remove := range map[string]func(w *world) error{
 		"group":  func(w *world) error { return only(w.store.DeleteGroup(w.ctx, w.tenant, "g", "", true)) },
@@ -376,6 +377,7 @@ func TestAScopeMakesNoMoreCursorsAtOnceThanAQueue(t *testing.T) {
 
 // Brokers that register a group on a large queue at once, steps, claims and pushes: one start for all.
 func TestConcurrentRegistrationsOnALargeQueue(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	var ls []lane

@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
 
 // Every statement of the package parses and plans against the migrated schema.
 func TestStatementsPrepare(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	conn, err := pool.Acquire(t.Context())

@@ -180,6 +180,7 @@ func (w *world) foreignLease() string {
 }
 
 func TestARefusedTransactionLeavesNothing(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	n := 0
@@ -401,6 +402,7 @@ func TestAWatermarkNarrowsTheProbeOfATransaction(t *testing.T) {
 
 // Two sessions race for the same message and the same id: one wins, the other is told why, and nothing is half done.
 func TestTwoTransactionsRace(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	for round := range 20 {

@@ -190,6 +190,7 @@ func testAcknowledgedWrites(t *testing.T, precopy bool) {
 }
 
 func TestTransferRefusesIncompleteAndOutdatedAttempts(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newTransfer(t)
 	push := func() (stored int64) {
@@ -229,6 +230,7 @@ func TestTransferRefusesIncompleteAndOutdatedAttempts(t *testing.T) {
 
 // An idle broker of the target does not know of the fence yet, and a large activation outlasts the lock timeout.
 func TestAPushDoesNotWaitForAnActivation(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newTransfer(t)
 	source.begin(target, 1)
@@ -249,6 +251,7 @@ func TestAPushDoesNotWaitForAnActivation(t *testing.T) {
 }
 
 func TestOnlyACompleteCopyChangesTheTargetsIDs(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	source, target := newTransfer(t)
 	const block = "SELECT last_value >> 34 FROM queen.log_partitions_id_seq"

@@ -14,6 +14,7 @@ import (
 )
 
 func TestEveryJobOfTheLargestBatchGetsItsOwnResult(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	j := newWorld(t).newJobs("max_batch = 10000")
 	j.push(j.lane, wire.MaxAcks/2, wire.MaxAcks/2)

@@ -595,6 +595,7 @@ func TestAClaimOfSpansWaitsForALockedTable(t *testing.T) {
 
 // A backup's snapshot keeps the spans of finished jobs, and an idle queue leaves statistics that call every index tiny.
 func TestJobsDoNotReadDeletedSpans(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	j := worldOn(t, pgtest.New(t, migrations.Broker)).newJobs("")
 	j.push(j.lane, 10)

@@ -202,6 +202,7 @@ func (w *world) wipe(tenant uuid.UUID) (steps []Wiped) {
 
 // Everything of one tenant goes, from every table there is or will be, and nothing of another.
 func TestAWipeLeavesNothingOfTheTenantAndAllOfTheOthers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	tables := w.tenantTables()

@@ -107,6 +107,7 @@ func TestAckDecisionTable(t *testing.T) {
 }
 
 func TestTheFourthFailureDeadLetters(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
 	c.push(t, items("q", "p", "poison", 2))

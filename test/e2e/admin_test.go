@@ -132,6 +132,7 @@ func TestAdminKeyLifecycle(t *testing.T) {
 }
 
 func TestAdminBootstrapKeepsWhatExists(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op, slug := shared(t).asOperator(t), uniqueSlug()
 	body := m{"tenant_slug": slug, "admin_email": slug + "@example.com", "password": memberPassword}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // wantAuditActions checks the sorted actions of the entries that a query finds in the console.
@@ -16,6 +18,7 @@ func (a adminClient) wantAuditActions(query string, want ...string) {
 }
 
 func TestAuditSearchFindsOnlyVisibleNames(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()
@@ -38,6 +41,7 @@ func TestAuditSearchFindsOnlyVisibleNames(t *testing.T) {
 }
 
 func TestAuditNamesTheUsersOfInvitationsAndSessions(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

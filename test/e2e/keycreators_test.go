@@ -3,9 +3,12 @@ package e2e
 import (
 	"bytes"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestRemovingAMemberListsTheirKeys(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

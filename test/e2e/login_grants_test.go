@@ -90,6 +90,7 @@ func TestLoginLimitedKeyCannotReachAnOperator(t *testing.T) {
 }
 
 func TestLoginOwnerReclaimsAnAddress(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

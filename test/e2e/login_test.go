@@ -77,6 +77,7 @@ func TestLoginExpires(t *testing.T) {
 }
 
 func TestLoginUpgradesBcryptHashes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op, slug := shared(t).asOperator(t), uniqueSlug()
 	email := slug + "@example.com"

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // namedSchema has the parts of a schema from which oapi-codegen derives Go names.
@@ -72,6 +74,7 @@ func (n goNames) takeMembers(name, at string, s namedSchema) {
 }
 
 func TestOpenAPINamesDoNotCollideInGo(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).proc.Credentials
 	for _, url := range []string{c.GatewayURL, c.BrokerURL, c.GatewayURL + "/api/admin/v1"} {

@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 // Who may not consume, there, reads every payload by listing messages. Of each route that a read key may use the test
 // finds out by itself whether it shows payloads: asked with a key that may see them, it does.
 func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const marker = "what-nobody-else-shall-read"
 	c := shared(t).newCluster(t, "")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -38,6 +39,7 @@ func (a adminClient) ownKey(cluster string) adminClient {
 }
 
 func TestPeopleAreRemovedEverywhere(t *testing.T) {
+	testkit.SkipIfShort(t)
 	x := newTeam(t)
 	person := ownPeople + "/" + x.email
 	keys := []adminClient{x.colleague.ownKey(x.prod), x.colleague.ownKey(x.staging)}
@@ -85,6 +87,7 @@ func TestPeopleKeepEverythingIfARemovalIsRefused(t *testing.T) {
 }
 
 func TestPeopleOfAnotherTenantAppearOnlyAsInvitations(t *testing.T) {
+	testkit.SkipIfShort(t)
 	x := newTeam(t)
 	other, _ := x.op.newTenant()
 	email, outsider := x.op.newMember(other, "admin")
@@ -103,6 +106,7 @@ func TestPeopleOfAnotherTenantAppearOnlyAsInvitations(t *testing.T) {
 }
 
 func TestPeopleOfOtherClustersAreHiddenFromAdmins(t *testing.T) {
+	testkit.SkipIfShort(t)
 	x := newTeam(t)
 	hidden, _ := x.op.newMember(x.prod, "viewer")
 	x.owner.inCluster(x.prod).invite("invited-" + hidden)

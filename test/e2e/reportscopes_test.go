@@ -13,6 +13,7 @@ const consoleKeys = "/api/console/keys"
 func keyWith(scopes ...string) m { return m{"name": "reports", "scopes": scopes} }
 
 func TestNobodyGrantsAScopeBeyondWhatTheyRead(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

@@ -86,6 +86,7 @@ func TestScopedTokensFollowTheClustersState(t *testing.T) {
 }
 
 func TestScopedTokensUseNeitherRateNorUsage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug := uniqueSlug()

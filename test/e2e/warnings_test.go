@@ -4,11 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/routetest"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestEveryGatewayRouteWarnsOrRefuses(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{}`)
 	routetest.WantNothingIgnored(t, c.gateway(), func(r *wire.Route) bool { return r.Class != wire.ClassBlocked })

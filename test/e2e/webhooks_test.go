@@ -3,9 +3,12 @@ package e2e
 import (
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestAnOperatorsWebhookIsDeletedWithItsDeliveries(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	id := op.want(201, "POST /webhooks", m{"url": "https://hooks.invalid/", "active": false}).text("id")
@@ -15,6 +18,7 @@ func TestAnOperatorsWebhookIsDeletedWithItsDeliveries(t *testing.T) {
 }
 
 func TestWebhookInputIsValidated(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()
