@@ -557,7 +557,6 @@ func TestInternalErrorDuringTokenCheckIs500(t *testing.T) {
 }
 
 func TestProviderTokenShapes(t *testing.T) {
-	testkit.SkipIfShort(t)
 	t.Parallel()
 	roles := map[string]any{"roles": []string{"offline_access", "read-only"}}
 	groups := append(slices.Repeat([]string{uuid.NewString()}, 200), "read-only")
