@@ -45,7 +45,7 @@ func (s *Sender) SendNow(ctx context.Context, l Link) bool {
 		return false
 	}
 	select {
-	case err := <-s.start(leased, slot{}):
+	case err := <-s.start(leased, slot{urgent: true}):
 		return err == nil
 	case <-ctx.Done():
 		s.failures.warn("the mail server has not confirmed a link yet; it is also shown to its issuer", ctx.Err())
@@ -76,6 +76,7 @@ func (s *Sender) claimLink(ctx context.Context, r request) (_ email, at slot, _ 
 		return nil, at, pgx.ErrNoRows
 	}
 	l.Subject, l.Body, _ = strings.Cut(string(text), "\n")
+	at.urgent = l.failures < urgentAttempts
 	return l, at, nil
 }
 

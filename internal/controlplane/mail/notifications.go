@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/internal/mailer"
@@ -42,7 +43,13 @@ func (s *Sender) claimNotification(ctx context.Context, r request) (_ email, at 
 	if err != nil {
 		return nil, at, err
 	}
+	at.urgent = n.failures < urgentAttempts && slices.ContainsFunc(n.events, event.isAlert)
 	return n, at, nil
+}
+
+// isAlert must agree with claim_next_notification.
+func (e event) isAlert() bool {
+	return e.Type != "statement.issued" && e.Type != "cluster.plan_changed"
 }
 
 func (n *notification) message() mailer.Message {

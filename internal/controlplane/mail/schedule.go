@@ -17,7 +17,7 @@ const (
 	linkRetries class = "link_retries"
 	alerts      class = "alerts"  // findings and security notices
 	bulk        class = "bulk"    // statements and price changes
-	retries     class = "retries" // of alerts and bulk email
+	retries     class = "retries" // of alerts, and of bulk email if the same claim allows bulk
 )
 
 // classLimits has the limits of each class on one gateway. A class pauses when the server has rejected the email of pauseAfter tenants
@@ -39,14 +39,22 @@ const (
 	// A pause doubles with each failure.
 	firstPause = time.Second
 	maxPause   = 30 * time.Second
+	// Bulk email pauses for bulkPause when the server defers one of the first urgentAttempts of a link or alert. Otherwise it would use
+	// all of the server's rate limit while that email waits for its retry. Retries count because another gateway may make them.
+	urgentAttempts = 3
+	bulkPause      = 15 * time.Second
+	// However many are deferred, bulk email runs for minBulkRun after a pause of maxBulkPause.
+	maxBulkPause = 20 * time.Second
+	minBulkRun   = 5 * time.Second
 	// maxTenants bounds each list of tenants.
 	maxTenants = 100
 )
 
-// slot is the class and tenant that an attempt counts against. It is zero for a link that skips the queue.
+// slot is the class and tenant that an attempt counts against. Both are empty for a link that skips the queue.
 type slot struct {
 	class  class
 	tenant string
+	urgent bool // one of the first urgentAttempts of a link or alert
 }
 
 // request is what a claim may return.
@@ -66,6 +74,21 @@ type schedule struct {
 	rejections  map[class]rejections // since the server last accepted an email
 	failures    int                  // of the server itself, in a row
 	pausedUntil time.Time            // for all classes
+	throttling  throttling
+}
+
+// throttling is a period in which the server defers urgent email.
+type throttling struct{ since, until time.Time }
+
+func (t *throttling) extend() {
+	if time.Since(t.until) >= minBulkRun {
+		t.since = time.Now()
+	}
+	t.until = time.Now().Add(bulkPause)
+}
+
+func (t *throttling) pausesBulk() bool {
+	return time.Until(t.until) > 0 && time.Since(t.since)%(maxBulkPause+minBulkRun) < maxBulkPause
 }
 
 type rejections struct {
@@ -101,7 +124,8 @@ func (s *schedule) request(ignorePauses bool, classes ...class) request {
 			}
 		}
 		free := classLimits[c].connections - len(holders)
-		if free > 0 && (ignorePauses || time.Until(s.rejections[c].pausedUntil) <= 0) {
+		paused := time.Until(s.rejections[c].pausedUntil) > 0 || c == bulk && s.throttling.pausesBulk()
+		if free > 0 && (ignorePauses || !paused) {
 			r.classes = append(r.classes, string(c))
 		}
 		if free == 1 {
@@ -140,6 +164,9 @@ func (s *schedule) finished(at slot, err error) {
 	case delivered:
 		clear(s.rejections)
 	case failed:
+		if at.urgent && !mailer.Rejected(err) {
+			s.throttling.extend()
+		}
 		r, limits := s.rejections[at.class], classLimits[at.class]
 		r.tenants = moveToEnd(r.tenants, at.tenant)
 		if n := len(r.tenants) - limits.pauseAfter; n >= 0 {

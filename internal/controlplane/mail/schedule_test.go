@@ -147,7 +147,7 @@ func TestPausesAreBoundedAndEndWithOneDelivery(t *testing.T) {
 			s := &New(Options{}).schedule
 			for range 2 {
 				for i, want := range strings.Fields(c.seconds) {
-					at := slot{c.class, fmt.Sprint(i % c.tenants)}
+					at := slot{class: c.class, tenant: fmt.Sprint(i % c.tenants)}
 					if s.started(at); s.failures > 0 && s.allows(c.class) {
 						t.Errorf("%s: a second probe may start at once", name)
 					}

@@ -32,6 +32,7 @@ REVOKE ALL ON queengate.due_mail FROM PUBLIC;
 
 -- claim_next_notification leases a mailbox of the first of p_classes that has one due. It skips each "class tenant" in p_busy. Critical events
 -- go first, unless their address keeps failing. Among equals, the tenants in p_recent go last and in that order, so that tenants take turns.
+-- The class retries includes bulk email only if p_classes has bulk too, so that a gateway can pause all of it.
 CREATE OR REPLACE FUNCTION queengate.claim_next_notification(p_lease interval, p_security boolean, p_classes text[], p_busy text[], p_recent text[])
 RETURNS TABLE (class text, tenant text, box queengate.mailboxes, events jsonb)
 LANGUAGE plpgsql
@@ -52,7 +53,8 @@ BEGIN
                 (SELECT * FROM allowed WHERE class = 'bulk' AND failures = 0 AND type IN ('statement.issued', 'cluster.plan_changed') ORDER BY id LIMIT 200)
                 UNION ALL
                 SELECT a.* FROM queengate.mailboxes b, LATERAL (SELECT * FROM allowed WHERE email = b.email AND topic = b.topic ORDER BY id LIMIT 200) a
-                WHERE class = 'retries' AND b.failures > 0 AND b.due_at <= now()) m
+                WHERE class = 'retries' AND b.failures > 0 AND b.due_at <= now()
+                    AND ('bulk' = ANY (p_classes) OR a.type NOT IN ('statement.issued', 'cluster.plan_changed'))) m
             ORDER BY m.failures > 5, NOT m.critical, array_position(p_recent, m.tenant) NULLS FIRST, m.failures, m.topic <> 'security', m.id LIMIT 1;
             EXIT WHEN NOT FOUND;
 
