@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -92,6 +93,32 @@ func paste(t *testing.T, text string, env ...string) string {
 	return zsh.Paste(t, "", append(os.Environ(), env...), text)
 }
 
+// followQuickstart pastes the sh blocks of "Try it", and then each command of its table, whose output must have the texts in that row.
+func followQuickstart(t *testing.T, readme, data string) {
+	_, section, _ := strings.Cut(readme, "\n## Try it\n")
+	section, _, _ = strings.Cut(section, "\n### ")
+	var script string
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
+		script += strings.Replace(block[1], "creds=data/", `creds="$DATA"/`, 1)
+	}
+	const separator = "next command"
+	rows := regexp.MustCompile("(?m)^\\| `(.+?)` \\| `(.+?)` \\|").FindAllStringSubmatch(section, -1)
+	for _, row := range rows {
+		script += "echo " + separator + "\n" + row[1] + "\n"
+	}
+	out := paste(t, script, "DATA="+data)
+	for i, got := range strings.Split(out, separator)[1:] {
+		for want := range strings.SplitSeq(rows[i][2], "`, `") {
+			if !strings.Contains(got, want) {
+				t.Errorf("row %d, %s: got %q, want %q in it", i+1, rows[i][1], got, want)
+			}
+		}
+	}
+	if !regexp.MustCompile(`(?s)403 Forbidden.*429 Too Many Requests\s+Retry-After: [1-9].*201 Created`).MatchString(out) {
+		t.Errorf("want a 403, a 429 with Retry-After, and then the first tenant's push:\n%s", out)
+	}
+}
+
 func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	t.Parallel()
 	data := dataFolder(t, "a folder")
@@ -111,14 +138,7 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, rest, _ := strings.Cut(string(readme), "creds=data/")
-		lines, _, found := strings.Cut(rest, "```")
-		if !found {
-			t.Fatal("the README has no block that reads the credentials")
-		}
-		if out := paste(t, `creds="$DATA"/`+lines, "DATA="+data); !strings.Contains(out, `"status":"queued"`) {
-			t.Errorf("got %s, want a queued message", out)
-		}
+		followQuickstart(t, string(readme), data)
 	})
 	t.Run("the cluster comes from the host or the credential", func(t *testing.T) {
 		for _, host := range []string{"demo.localhost", "localhost", "127.0.0.1"} {
