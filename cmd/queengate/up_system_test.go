@@ -93,6 +93,20 @@ func paste(t *testing.T, text string, env ...string) string {
 	return zsh.Paste(t, "", append(os.Environ(), env...), text)
 }
 
+func wantLastUse(t *testing.T, dsn, key string) {
+	t.Helper()
+	conn, err := pgx.Connect(t.Context(), dsn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(context.Background())
+	var saved bool
+	err = conn.QueryRow(t.Context(), "SELECT last_used_at IS NOT NULL FROM queengate.api_keys WHERE hash = sha256($1)", []byte(key)).Scan(&saved)
+	if !saved {
+		t.Errorf("the key's last use is not saved: %v", err)
+	}
+}
+
 // followQuickstart pastes the sh blocks of "Try it", and then each command of its table, whose output must have the texts in that row.
 func followQuickstart(t *testing.T, readme, data string) {
 	_, section, _ := strings.Cut(readme, "\n## Try it\n")
@@ -205,10 +219,12 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		}
 	}
 	push(1)
+	key := in.Credentials.APIKey
+	in.Credentials.APIKey = in.Credentials.ProduceKey // its first use, just before the stop
 	push(2)
 	in.interrupt(t)
-	key := in.Credentials.APIKey
 	in = start(t, data)
+	wantLastUse(t, in.Credentials.PostgresDSN, in.Credentials.ProduceKey)
 	if in.Credentials.APIKey != key {
 		t.Error("a restart changed the demo key")
 	}

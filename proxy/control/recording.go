@@ -20,7 +20,7 @@ const (
 	lastFlushTimeout = time.Second
 )
 
-// saveRecordings saves and prunes this gateway's refusals and demand until ctx ends, and then saves once more.
+// saveRecordings saves and prunes this gateway's refusals and demand until ctx ends, and then saves them and the use of keys once more.
 func (a *API) saveRecordings(ctx context.Context) {
 	flushDemand := func(ctx context.Context) error { return a.demand.FlushDue(ctx, time.Now()) }
 	var tasks sync.WaitGroup
@@ -32,8 +32,8 @@ func (a *API) saveRecordings(ctx context.Context) {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastFlushTimeout)
 	defer cancel()
-	if err := errors.Join(a.refusals.Flush(ctx), a.demand.Flush(ctx, time.Now())); err != nil {
-		a.opts.Log.Warn("cannot save the last refusals and demand; lookups and previews will miss them", "err", err)
+	if err := errors.Join(a.saveKeyUse(ctx), a.refusals.Flush(ctx), a.demand.Flush(ctx, time.Now())); err != nil {
+		a.opts.Log.Warn("cannot save the last key use, refusals and demand; lookups and previews will miss them", "err", err)
 	}
 }
 
