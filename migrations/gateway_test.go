@@ -466,19 +466,24 @@ func TestUseOfKeysIsRecordedQuietly(t *testing.T) {
 	w := newWorld(t)
 	seq := scan[int64](w, "SELECT max(seq) FROM queengate.inval_log")
 	at := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	w.exec("SELECT queengate.touch_api_keys($1, $2)", []uuid.UUID{w.key}, at)
-	w.exec("SELECT queengate.touch_api_keys($1, $2)", []uuid.UUID{w.key}, at.Add(-time.Hour)) // a late batch
-	w.exec("SELECT queengate.touch_api_keys($1, $2)", []uuid.UUID{w.key}, at.Add(59*time.Second))
-	if got := scan[time.Time](w, "SELECT last_used_at FROM queengate.api_keys WHERE id = $1", w.key); !got.Equal(at) {
-		t.Errorf("last used %v, want %v", got, at)
+	use := func(after, want time.Duration) {
+		t.Helper()
+		w.exec("SELECT queengate.touch_api_keys($1, $2)", []uuid.UUID{w.key}, at.Add(after))
+		if got := scan[time.Time](w, "SELECT last_used_at FROM queengate.api_keys WHERE id = $1", w.key).Sub(at); got != want {
+			t.Errorf("after a use at %v, the last use is at %v, want %v", after, got, want)
+		}
 	}
-	w.exec("SELECT queengate.touch_api_keys($1, $2)", []uuid.UUID{w.key}, at.Add(time.Minute))
-	if got := scan[time.Time](w, "SELECT last_used_at FROM queengate.api_keys WHERE id = $1", w.key); !got.After(at) {
-		t.Error("a use after a minute was not recorded")
-	}
+	use(0, 0)
+	use(-time.Hour, 0) // a late batch
+	use(15*time.Minute-time.Second, 0)
+	use(15*time.Minute, 15*time.Minute)
 	if got := scan[int64](w, "SELECT max(seq) FROM queengate.inval_log"); got != seq {
 		t.Error("use of a key was announced as a change")
 	}
+
+	w.exec("SELECT queengate.rotate_api_key($1, $2, sha256('next'), 'nextkey1', '1 day', NULL)", w.acmeMain, w.key)
+	use(16*time.Minute-time.Second, 15*time.Minute)
+	use(16*time.Minute, 16*time.Minute)
 }
 
 func TestRevocationIsRepeatableAndSwept(t *testing.T) {

@@ -21,7 +21,7 @@ type APIKey struct {
 	NotBefore    *time.Time   `json:"not_before"`
 	ExpiresAt    *time.Time   `json:"expires_at"`
 	RevokedAt    *time.Time   `json:"revoked_at"`
-	LastUsedAt   *time.Time   `json:"last_used_at" etag:"-"`
+	LastUsedAt   *time.Time   `json:"last_used_at" etag:"-" doc:"The key may have been used for up to 15 minutes after this time, or for one minute if it has an expiry."`
 	CreatedAt    time.Time    `json:"created_at"`
 	CreatedBy    *KeyCreator  `json:"created_by,omitzero" etag:"-" doc:"Absent if unknown."`
 }

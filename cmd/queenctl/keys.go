@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 
 	"github.com/google/uuid"
@@ -66,11 +67,22 @@ func formatCreator(by *wire.KeyCreator) (parts []string) {
 
 const expiresHelp = "`time` of expiry, or a lifetime such as 90d"
 
+const lastUsedNote = "A key may have been used for up to 15 minutes after its LAST-USED time, or for one minute if it has an expiry."
+
+// explainLastUse follows a table of keys. Scripts get no extra output.
+func (a *app) explainLastUse(err error) error {
+	if err == nil && !a.json && isTerminal(a.stdout) {
+		fmt.Fprintln(a.stderr, lastUsedNote)
+	}
+	return err
+}
+
 func (a *app) keysCommand() *cobra.Command {
 	filter := largePages()
 	list := command(a.adminOrTenant, "list CLUSTER", "List a cluster's API keys", func(ctx context.Context, c *control.Client, args []string) error {
-		return keyTable.printAll(a, c.Keys(ctx, args[0], filter))
+		return a.explainLastUse(keyTable.printAll(a, c.Keys(ctx, args[0], filter)))
 	}, a.clusterNames())
+	list.Long = list.Short + ".\n\n" + lastUsedNote
 	filterFlags(list, filter, "q", "status", "creator")
 	revoke := command(a.adminOrTenant, "revoke CLUSTER KEY", "Revoke an API key", func(ctx context.Context, c *control.Client, args []string) error {
 		return a.revoke(args[1], func() error { return c.RevokeKey(ctx, args[0], args[1]) })
@@ -131,7 +143,7 @@ func (a *app) restrictKeyCommand() *cobra.Command {
 					return err
 				}
 			}
-			return keyTable.printer(a)(c.UpdateKey(ctx, args[0], args[1], patch))
+			return a.explainLastUse(keyTable.printer(a)(c.UpdateKey(ctx, args[0], args[1], patch)))
 		}, a.clusterNames())
 	restrictionFlags(cmd.Flags(), patch.Only)
 	cmd.Flags().BoolVar(&patch.Unrestricted, "unrestricted", false, "let the key use all queues and namespaces")

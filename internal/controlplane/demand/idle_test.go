@@ -31,14 +31,14 @@ func (w *world) poll(length time.Duration) time.Time {
 	return start.Add(length)
 }
 
-func TestIdleClusterGetsOneRowAMinuteAndIsCompactedOnce(t *testing.T) {
+func TestIdleClusterGetsFourSavesAnHourAndIsCompactedOnce(t *testing.T) {
 	w := newWorld(t)
 	now := w.poll(time.Hour)
-	if rows := w.rows(); rows != 61 { // one save spans two hours
-		t.Errorf("got %d rows in 60 minutes, want 61", rows)
+	if rows := w.rows(); rows != 6 { // the first poll, and four saves of which one spans two hours
+		t.Errorf("got %d rows in 60 minutes, want 6", rows)
 	}
-	if w.check(w.recorder.Compact(t.Context(), now)); w.rows() != 1+58 {
-		t.Errorf("got %d rows, want one for the finished hour and 58 untouched ones", w.rows())
+	if w.check(w.recorder.Compact(t.Context(), now)); w.rows() != 1+4 {
+		t.Errorf("got %d rows, want one for the finished hour and 4 untouched ones", w.rows())
 	}
 	w.gateways[0].Unpark(now)
 	for range 2 {
@@ -69,6 +69,33 @@ func TestNewDemandOfAnIdleClusterIsNotHeldBack(t *testing.T) {
 		if w.check(w.recorder.FlushDue(t.Context(), now)); w.rows() != 2 {
 			t.Errorf("%s: got %d rows, want 2", name, w.rows())
 		}
+	}
+}
+
+func TestFinishedHourOfAnIdleClusterIsSavedBeforeItsCompaction(t *testing.T) {
+	w := newWorld(t)
+	now := w.poll(2*time.Minute + compactDelay*time.Second)
+	w.check(w.recorder.Compact(t.Context(), now))
+	w.check(w.recorder.Flush(t.Context(), now))
+	if rows := w.exec("SELECT FROM queengate.demand WHERE hour = $1", start.Unix()/hourSeconds); rows != 1 {
+		t.Errorf("the compacted hour has %d rows, want 1", rows)
+	}
+}
+
+// All idle clusters are due at the same time.
+func TestOnlyAFailedSaveDropsRows(t *testing.T) {
+	w := newWorld(t)
+	queue := func() {
+		w.recorder.unsaved = append([]row{{cluster: w.id}}, make([]row, maxUnsavedRows)...) // the others are of a deleted cluster
+	}
+	queue()
+	if w.flush(start); w.rows() != 1 {
+		t.Error("the oldest row was dropped")
+	}
+	queue()
+	w.exec("ALTER TABLE queengate.demand RENAME TO missing")
+	if err := w.recorder.Flush(t.Context(), start); err == nil || len(w.recorder.unsaved) != maxUnsavedRows {
+		t.Errorf("got %v and %d unsaved rows, want an error and %d", err, len(w.recorder.unsaved), maxUnsavedRows)
 	}
 }
 

@@ -19,7 +19,7 @@ const (
 	// FlushInterval is how often FlushDue must be called.
 	FlushInterval = 5 * time.Second
 
-	maxUnsavedRows = 50_000 // of about 500 bytes; beyond it the oldest are dropped
+	maxUnsavedRows = 50_000 // of 0.5 to 3 kB; after a failed save, older ones are dropped
 	rowsPerInsert  = 2000
 )
 
@@ -58,7 +58,7 @@ func (r *Recorder) activate(t *Tracker) {
 // Flush saves everything recorded so far. After an error the next call tries again.
 func (r *Recorder) Flush(ctx context.Context, now time.Time) error { return r.flush(ctx, now, true) }
 
-// FlushDue is Flush, except that it saves a cluster that only renews its long polls once a minute.
+// FlushDue is Flush, except that it saves a cluster that only renews its long polls every 15 minutes.
 func (r *Recorder) FlushDue(ctx context.Context, now time.Time) error {
 	return r.flush(ctx, now, false)
 }
@@ -75,9 +75,9 @@ func (r *Recorder) flush(ctx context.Context, now time.Time, all bool) error {
 	for _, t := range active {
 		r.unsaved = append(r.unsaved, t.take(now.Unix(), all)...)
 	}
-	r.unsaved = slices.Delete(r.unsaved, 0, max(0, len(r.unsaved)-maxUnsavedRows))
 	for len(r.unsaved) > 0 {
 		if err := r.saveOldest(ctx); err != nil {
+			r.unsaved = slices.Delete(r.unsaved, 0, max(0, len(r.unsaved)-maxUnsavedRows))
 			return fmt.Errorf("save demand: %w", err)
 		}
 	}

@@ -121,11 +121,11 @@ func (r *Recorder) read(ctx context.Context, clusters []uuid.UUID, wanted [colum
 	return sum.each(rows, func() { each(sum) })
 }
 
-// Compaction rewrites a cluster's whole hour. It therefore waits until gateways have saved the end of that hour, unless there
-// are more rows than two gateways write for an idle cluster.
+// Compaction rewrites a cluster's whole hour. It therefore waits until gateways have saved the end of that hour, unless a
+// busy cluster has so many rows that they would slow previews.
 const (
-	compactDelay   = 2 * idleSaveSeconds
-	maxRowsPerHour = 2*hourSeconds/idleSaveSeconds + 10
+	compactDelay   = 120 // seconds
+	maxRowsPerHour = 130
 )
 
 // Compact deletes the hours that have left the window, and replaces the rows of each finished or crowded hour with their sum.

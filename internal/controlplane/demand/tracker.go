@@ -25,14 +25,15 @@ type Tracker struct {
 	saved    int64 // the last Unix second whose parked polls were saved
 	savedTop int64 // and their number
 
-	// A cluster that only renews its long polls is saved every idleSaveSeconds.
+	// A cluster that only renews its long polls is saved at each multiple of idleSaveSeconds.
 	held      []row // encoded, but not yet passed to the recorder
 	holdUntil int64 // Unix seconds; any other demand resets it
 	heldPolls int64 // polls that waited at the last save; more are new demand
 }
 
-// idleSaveSeconds bounds how late a preview sees the renewed polls of another gateway, and how many a crash loses.
-const idleSaveSeconds = 60
+// idleSaveSeconds bounds how late a preview sees the renewed polls of another gateway, and how many a crash loses. It divides
+// an hour, so that each hour is complete before it is compacted. Until the save, a cluster holds three bytes for each second.
+const idleSaveSeconds = 15 * 60
 
 // buffer is the unsaved part of one hour.
 type buffer struct {
@@ -159,7 +160,7 @@ func (t *Tracker) take(unix int64, all bool) []row {
 		return nil
 	}
 	rows := t.held
-	t.held, t.holdUntil, t.heldPolls = nil, unix+idleSaveSeconds, t.parked
+	t.held, t.holdUntil, t.heldPolls = nil, unix-unix%idleSaveSeconds+idleSaveSeconds, t.parked
 	return rows
 }
 

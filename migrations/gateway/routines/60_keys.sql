@@ -225,14 +225,16 @@ BEGIN
 END
 $$;
 
--- touch_api_keys records use, in batches, and writes each key at most once a minute. It is no change anybody follows and leaves no audit row.
+-- touch_api_keys records use, in batches, and writes each key at most every 15 minutes. A key with an expiry is written every minute,
+-- because whoever rotates it waits for its use to stop. This is no change that gateways follow, and leaves no audit row.
 CREATE OR REPLACE FUNCTION queengate.touch_api_keys(p_keys uuid[], p_at timestamptz) RETURNS void
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     UPDATE queengate.api_keys SET last_used_at = p_at
     WHERE id = ANY (ARRAY(
-        SELECT id FROM queengate.api_keys WHERE id = ANY (p_keys) AND (last_used_at IS NULL OR last_used_at <= p_at - interval '1 minute')
+        SELECT id FROM queengate.api_keys WHERE id = ANY (p_keys)
+            AND (last_used_at IS NULL OR last_used_at <= p_at - CASE WHEN expires_at IS NULL THEN interval '15 minutes' ELSE interval '1 minute' END)
         ORDER BY id FOR UPDATE SKIP LOCKED))
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

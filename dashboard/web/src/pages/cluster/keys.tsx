@@ -19,6 +19,12 @@ const url = '/api/console/keys';
 /** The scopes of a key that can be restricted to some queues. */
 const restrictable = ['produce', 'consume', 'read', 'read:payload', 'keys'];
 
+export const LastUsedNote = () => (
+  <small>
+    A key may have been used for up to 15 minutes after its “Last used” time, or for one minute if it has an expiry.
+  </small>
+);
+
 export const keyColumns: Column<Key>[] = [
   { title: 'Name', cell: (k) => <strong>{k.name}</strong>, note: (k) => <code>{k.public_id}</code> },
   { title: 'Scopes', cell: (k) => <Badges of={k.scopes} /> },
@@ -133,6 +139,7 @@ export function Keys() {
           ]}
         />
       </Card>
+      <LastUsedNote />
     </Page>
   );
 }

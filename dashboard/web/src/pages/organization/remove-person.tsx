@@ -9,7 +9,7 @@ import { Confirm } from '../../ui/dialog';
 import { Checkbox, type Values } from '../../ui/form';
 import { Table } from '../../ui/table';
 import { Time } from '../../ui/values';
-import { keyColumns } from '../cluster/keys';
+import { keyColumns, LastUsedNote } from '../cluster/keys';
 import { aboutPerson, type Person, type PersonProps } from './tenant-api';
 
 const keysOf = (clusters: Person['clusters']) =>
@@ -62,6 +62,7 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
               { title: 'Last used', cell: (k) => <Time at={k.last_used_at} /> },
             ]}
           />
+          <LastUsedNote />
           <Checkbox
             name="revoke_keys"
             value="true"
