@@ -51,7 +51,7 @@ type Config struct {
 	PopTimeout       time.Duration // wait of a long poll that sets no timeout. Default 30 s
 	LongPollMax      time.Duration // cap of a poll's wait. Default 90 s
 	LongPollGrace    time.Duration // how late a broker may respond to a poll. Default 3 s
-	RefusalHold      time.Duration // delay of a long poll's refusal, and at most of a small one beyond its budget. Default 1 s, negative: none
+	RefusalHold      time.Duration // delay of a long poll's refusal, and a quarter of the longest beyond a budget. Default 1 s, negative: no delays
 	MaxHeldRefusals  int           // per cluster; beyond it refusals are sent at once. Default: twice MaxClusterConns
 	UpstreamTime     time.Duration // for a broker's response, except to a long poll. Default 30 s
 	ConnectTime      time.Duration // default 1 s

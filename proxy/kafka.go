@@ -39,7 +39,7 @@ type KafkaConfig struct {
 func (g *Gateway) ListenKafka(ln net.Listener, c KafkaConfig) {
 	g.kafkaListener = g.acceptor.Listen(ln)
 	g.kafka = &kafka.Server{
-		Log: g.log, TLS: c.TLS, Host: c.AdvertisedHost, Port: c.AdvertisedPort, MaxFrameBytes: int(g.cfg.MaxBodyBytes),
+		Log: g.log, TLS: g.acceptor.WithHandshakeTurns(c.TLS), Host: c.AdvertisedHost, Port: c.AdvertisedPort, MaxFrameBytes: int(g.cfg.MaxBodyBytes),
 		Draining: g.parked.Draining(), OnPanic: g.metrics.panics.Inc,
 		Open: func(accepted net.Conn) kafka.Session {
 			s := &kafkaSession{clientConn: accepted.(*netconn.Conn).NetConn().(*clientConn)}

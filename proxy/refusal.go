@@ -23,6 +23,9 @@ import (
 // headerDelayed gives the milliseconds for which a refusal was delayed because its budget was used up.
 const headerDelayed = "X-Queen-Refusal-Delay"
 
+// longestHolds is the longest delay, as a multiple of Config.RefusalHold.
+const longestHolds = fair.MaxRefusalDelay / time.Second
+
 // refuse responds with e and finishes the exchange.
 func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
@@ -50,11 +53,11 @@ func retryTime(code wire.Code, retryAfter time.Duration) time.Duration {
 
 // chargeRefusal charges a refusal to its cluster or, without one, to its client's address. It returns the delay.
 //
-// A connection is never slowed below one unit of cost a second, and its own pause before the request counts towards that.
-// The delay ends before retryAfter does, so a client that obeys Retry-After loses no time.
+// A connection that has paused for a second per unit of cost is not flooding, so its refusal is free. The delay ends before
+// retryAfter does, so a client that obeys Retry-After loses no time.
 func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryAfter time.Duration) time.Duration {
 	cost := fair.RefusalCost(min(int64(bodyBytes), g.cfg.MaxBodyBytes), closes || ex.firstOnConn)
-	longest := min(time.Duration(cost)*g.cfg.RefusalHold, max(g.cfg.RefusalHold, fair.MaxRefusalDelay)) - ex.pause
+	longest := longestHolds * min(g.cfg.RefusalHold, time.Duration(cost)*g.cfg.RefusalHold-ex.pause)
 	switch {
 	case longest <= 0:
 		return 0

@@ -107,18 +107,20 @@ func TestLongestDelayOfARefusal(t *testing.T) {
 		newConn                 bool
 		pause, retryAfter, want time.Duration
 	}{
-		"small":                              {want: time.Second},
-		"large":                              {bytes: large, want: fair.MaxRefusalDelay},
+		"no pause":                           {want: fair.MaxRefusalDelay},
+		"a large body after a pause":         {bytes: large, pause: time.Second, want: fair.MaxRefusalDelay},
 		"a new connection":                   {newConn: true, want: fair.MaxRefusalDelay},
-		"after a short pause":                {pause: 300 * ms, want: 700 * ms},
+		"a retry a fifth early":              {pause: 800 * ms, want: 800 * ms},
 		"after a second's pause":             {pause: time.Second, retryAfter: time.Second},
 		"tokens arrive soon":                 {bytes: large, retryAfter: 50 * ms, want: 50 * ms},
 		"Retry-After keeps its last second":  {bytes: large, retryAfter: 3 * time.Second, want: 2 * time.Second},
 		"Retry-After has a part of a second": {bytes: large, retryAfter: 2500 * ms, want: 2 * time.Second},
 	} {
 		ex := &exchange{cluster: w.cluster, authorized: true, firstOnConn: c.newConn, pause: c.pause}
-		if got := w.gateway.chargeRefusal(ex, c.bytes, false, c.retryAfter); got != c.want {
-			t.Errorf("%s: delay %v, want %v", name, got, c.want)
+		for range 100 { // long delays are random
+			if got := w.gateway.chargeRefusal(ex, c.bytes, false, c.retryAfter); got > c.want || got < min(c.want, time.Second) {
+				t.Fatalf("%s: delay %v, want up to %v", name, got, c.want)
+			}
 		}
 	}
 }
@@ -149,14 +151,17 @@ func TestAHeldRefusalBlocksNothingElse(t *testing.T) {
 		t.Errorf("the held refusal keeps %d bytes of the body budget", used)
 	}
 	w.wantStatus(w.ask(w.push(aPush)), 201)
+	held.Close()
+	hold := func(c *plans.Cluster) bool {
+		return w.gateway.reserveHold(&exchange{cluster: c, authorized: true, load: w.gateway.loads.Cluster(c.ID)}, time.Second)
+	}
+	testkit.Eventually(t, testkit.Patience, "the end of the delay", func() bool { return hold(w.cluster) })
 	if r := w.ask(tooLarge); r.StatusCode != 413 || r.delay() != 0 {
 		t.Errorf("beyond MaxHeldRefusals: got %d with a stated delay of %v", r.StatusCode, r.delay())
 	}
-	if !w.gateway.reserveHold(&exchange{cluster: w.other, authorized: true, load: w.gateway.loads.Cluster(w.other.ID)}, time.Second) {
+	if !hold(w.other) {
 		t.Error("one cluster has used up another's MaxHeldRefusals")
 	}
-	w.stop()
-	w.wantStatus(held.read(), 413)
 }
 
 func TestAFloodKeepsItsConnection(t *testing.T) {

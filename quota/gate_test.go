@@ -130,8 +130,8 @@ func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 	if delay := g.DelayRefusal(c, 1, unit, start); delay != unit {
 		t.Errorf("delay %v, want the caller's bound", delay)
 	}
-	if delay := g.DelayRefusal(c, 1e6, time.Hour, start); delay != fair.MaxRefusalDelay || g.BodyRefusalAllowed(c, start) {
-		t.Errorf("delay %v, want the longest", delay)
+	if delay := g.DelayRefusal(c, 1e6, time.Hour, start); delay < time.Second || delay > fair.MaxRefusalDelay || g.BodyRefusalAllowed(c, start) {
+		t.Errorf("delay %v, want one to four seconds", delay)
 	}
 	if delay := g.ForbiddenPause(c, 10, start); delay != time.Second {
 		t.Errorf("a 403 is delayed by %v, want a second", delay)

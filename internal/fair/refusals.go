@@ -1,6 +1,7 @@
 package fair
 
 import (
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 )
@@ -36,15 +37,20 @@ type RefusalBudget struct {
 // refusalEpoch lies so far back that an unused budget has refilled.
 var refusalEpoch = time.Now().Add(-100 * 365 * 24 * time.Hour)
 
-// Charge takes cost units from a budget that refills at perSecond, and returns how long it needs to get out of debt.
+// Charge takes cost units from a budget that refills at perSecond, and returns the delay: how long the budget needs to get
+// out of debt or, beyond MaxRefusalDelay, a random time up to that.
 func (b *RefusalBudget) Charge(cost int64, perSecond float64, now time.Time) time.Duration {
 	t, unit := now.Sub(refusalEpoch), float64(time.Second)/perSecond
 	for {
 		old := b.zeroAt.Load()
 		zeroAt := max(time.Duration(old), t-time.Duration(RefusalBurst*unit)) + time.Duration(float64(cost)*unit)
-		if zeroAt = min(zeroAt, t+MaxRefusalDelay); b.zeroAt.CompareAndSwap(old, int64(zeroAt)) {
-			return max(0, zeroAt-t)
+		if !b.zeroAt.CompareAndSwap(old, int64(min(zeroAt, t+MaxRefusalDelay))) {
+			continue
 		}
+		if zeroAt > t+MaxRefusalDelay {
+			return MaxRefusalDelay - rand.N(MaxRefusalDelay*3/4) // or clients that were refused together would return together
+		}
+		return max(0, zeroAt-t)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -50,11 +51,21 @@ func WriteBuffers(c net.Conn, bufs *net.Buffers) (int64, error) {
 	return bufs.WriteTo(c)
 }
 
+// BeforeNextWrite makes the next Write call f first, if c is or wraps a connection from WithLazyDeadlines.
+func BeforeNextWrite(c net.Conn, f func()) {
+	if d, ok := unwrap[interface{ beforeNextWrite(func()) }](c); ok {
+		d.beforeNextWrite(f)
+	}
+}
+
 type conn struct {
 	net.Conn
 	io            rawio.Conn
 	reads, writes deadline
+	beforeWrite   atomic.Pointer[func()]
 }
+
+func (c *conn) beforeNextWrite(f func()) { c.beforeWrite.Store(&f) }
 
 func (c *conn) init(under net.Conn) {
 	c.Conn, c.io = under, rawio.New(under)
@@ -142,6 +153,9 @@ func (c *conn) Read(p []byte) (int, error) {
 
 // Write implements net.Conn.
 func (c *conn) Write(p []byte) (n int, err error) {
+	if f := c.beforeWrite.Load(); f != nil && c.beforeWrite.CompareAndSwap(f, nil) {
+		(*f)()
+	}
 	for {
 		m, err := c.io.Write(p[n:])
 		if n += m; err == nil || !c.writes.extended(err, c.Conn.SetWriteDeadline) {

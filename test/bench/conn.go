@@ -17,6 +17,7 @@ type target struct {
 	addr string
 	tls  *tls.Config // nil: plain
 	head string      // header lines of every request: host and credentials
+	from net.Addr    // the client's own address; nil: any
 }
 
 func newTarget(w *world, base string, config *tls.Config, credentials string) (*target, error) {
@@ -59,7 +60,7 @@ type conn struct {
 }
 
 func (t *target) dial() (*conn, error) {
-	c, err := net.DialTimeout("tcp", t.addr, 10*time.Second)
+	c, err := (&net.Dialer{Timeout: 10 * time.Second, LocalAddr: t.from}).Dial("tcp", t.addr)
 	if err != nil {
 		return nil, err
 	}

@@ -68,12 +68,13 @@ func (w *world) disturbByFlood(ctx context.Context, d time.Duration, f flood) (s
 		return s, err
 	}
 	var (
-		counts floodCounts
-		cpu    *window
-		stop   = func() error { return nil }
+		counts   floodCounts
+		cpu      *window
+		stop     = func() error { return nil }
+		profiled func() error
 	)
 	beside, err := deliveryTimes(ctx, quiet, d, func() (err error) {
-		cpu = w.open()
+		cpu, profiled = w.open(), w.profile(w.up.Credentials.OpsURL, d)
 		stop, err = w.startFlood(f, key, &counts)
 		return err
 	})
@@ -82,7 +83,7 @@ func (w *world) disturbByFlood(ctx context.Context, d time.Duration, f flood) (s
 	}
 	used := cpu.close(1)
 	lost := finishJob()
-	if err = errors.Join(err, stop()); err != nil {
+	if err = errors.Join(err, profiled(), stop()); err != nil {
 		return s, err
 	}
 	seconds := 1 / used.rate
@@ -168,7 +169,8 @@ func (w *world) startLongJob(ctx context.Context, key string) (finish func() err
 	if err != nil {
 		return nil, err
 	}
-	if _, err := c.Push(ctx, client.Item{Queue: "long", Payload: 1}); err != nil {
+	// The second message creates the topic of the Kafka floods.
+	if _, err := c.Push(ctx, client.Item{Queue: "long", Payload: 1}, client.Item{Queue: "flood", Payload: 1}); err != nil {
 		c.Close()
 		return nil, err
 	}

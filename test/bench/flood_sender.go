@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"net"
 	"net/http"
 	"sync/atomic"
 
@@ -45,6 +46,7 @@ func (f *flood) send() error {
 		return err
 	}
 	t := &target{addr: f.Addr, tls: config, head: "Host: " + f.Addr + "\r\nAuthorization: Bearer " + f.Key + "\r\n"}
+	t.from = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)} // tenants do not share an address
 	var serial, refused atomic.Int64
 	count := func(accepted bool) {
 		if accepted {
@@ -62,7 +64,7 @@ func (f *flood) send() error {
 		}
 		return request
 	}
-	standard := &http.Client{Transport: &http.Transport{TLSClientConfig: config, MaxIdleConnsPerHost: f.Conns}}
+	standard := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DialContext: (&net.Dialer{LocalAddr: t.from}).DialContext, MaxIdleConnsPerHost: f.Conns}}
 	return workers(f.Conns, func(int) error {
 		request := t.post("/api/v1/push", body)
 		at := bytes.Index(request, []byte(serialMark))

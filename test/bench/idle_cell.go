@@ -12,8 +12,8 @@ import (
 const (
 	idleTenants     = 10_000
 	idlePollTimeout = 30 * time.Second
-	idleCellSettle  = 4 * time.Minute // for the polls to start, and the set-up's statistics and usage to be saved
-	idleCellWindow  = 5 * time.Minute // at least; PostgreSQL's default time between checkpoints
+	idleCellSettle  = 4 * time.Minute  // for the polls to start, and the set-up's statistics and usage to be saved
+	idleCellWindow  = 15 * time.Minute // at least; the time between saves of idle tenants' demand and key use
 )
 
 // idleCell measures what tenants cost who have consumed their only message and keep one poll parked.

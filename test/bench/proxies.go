@@ -64,7 +64,7 @@ func (w *world) proxies() group {
 			{"refuse-gateway", "pushes of 1 KB beyond the rate over TLS, refused by the gateway", w.refusing(scene{proxy: "gateway", spent: true})},
 			{"refuse-nginx", "by nginx", w.refusing(scene{proxy: "nginx", spent: true})},
 			{"refuse-delayed", "the same on 2,000 connections, beyond the gateway's budget of refusals", w.refusing(scene{proxy: "gateway", spent: true, delayed: true})},
-			{"refuse-paced-nginx", "by nginx, at the same 2,000 a second", w.refusing(scene{proxy: "nginx", spent: true, delayed: true})},
+			{"refuse-paced-nginx", "by nginx, at about the same rate", w.refusing(scene{proxy: "nginx", spent: true, delayed: true})},
 			{"refuse-haproxy", "by HAProxy", w.refusing(scene{proxy: "haproxy", spent: true})},
 
 			{"parked-gateway", "polls over TLS that wait at the gateway", w.parked(scene{proxy: "gateway"})},
@@ -246,7 +246,7 @@ func (w *world) refusing(s scene) func(context.Context, time.Duration) (sample, 
 		conns, perSecond := refusedConns, 0
 		if s.delayed {
 			if conns = delayedConns; s.proxy != "gateway" {
-				perSecond = delayedConns // the gateway answers each connection once a second
+				perSecond = delayedConns * 2 / 5 // the gateway delays each refusal by 2.5 s on average
 			}
 		}
 		return st.requests(ctx, min(d, 30*time.Second), conns, perSecond, request, 429)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/netconn"
 )
 
@@ -32,11 +33,13 @@ type Acceptor struct {
 	cfg     Config
 	proxies trustedProxies
 	limits  *connLimits
+
+	handshakes *fair.Places[netip.Addr]
 }
 
 // NewAcceptor returns an Acceptor without listeners.
 func NewAcceptor(log *slog.Logger, c Config) *Acceptor {
-	a := &Acceptor{log: log, cfg: c, proxies: c.TrustedProxies, limits: newConnLimits(&c)}
+	a := &Acceptor{log: log, cfg: c, proxies: c.TrustedProxies, limits: newConnLimits(&c), handshakes: newHandshakeTurns(c.MaxConns)}
 	a.proxies.warnIfUnrestricted(log)
 	return a
 }
@@ -48,7 +51,7 @@ func (a *Acceptor) Listen(ln net.Listener) net.Listener {
 
 // ListenTLS is Listen for clients that speak TLS.
 func (a *Acceptor) ListenTLS(ln net.Listener, c *tls.Config) net.Listener {
-	return a.wrap(tls.NewListener(netconn.DeadlineListener{Listener: a.withProxyProtocol(ln)}, c), false)
+	return a.wrap(tls.NewListener(netconn.DeadlineListener{Listener: a.withProxyProtocol(ln)}, a.WithHandshakeTurns(c)), false)
 }
 
 // ListenPrivate wraps a listener on the operators' network. It never expects the PROXY protocol.

@@ -137,6 +137,9 @@ type replayed struct {
 
 func (r *replayed) Read(p []byte) (int, error) { return r.input.Read(p) }
 
+// NetConn returns the connection underneath.
+func (r *replayed) NetConn() net.Conn { return r.Conn }
+
 // close lets the client read the last response, although it may have sent further requests. Those are discarded.
 func (c *conn) close() {
 	c.session.Finish()

@@ -51,16 +51,17 @@ const (
 
 // Ticket is the place of one request. Identical requests share it, so sending more often gains nothing.
 type Ticket struct {
-	ID       uint64          // the request's fingerprint; random for a delayed request
-	Key      uint64          // of the API key, if that has limits of its own
-	Arrived  int64           // Unix nanoseconds; only orders tickets, the same way on every gateway
-	From, To int64           // when the request is expected back
-	Last     int64           // when the last of the identical requests was told to come back
-	Amounts  [MaxRates]int64 // needed of each rate
+	ID       uint64 // the request's fingerprint; random for a delayed request
+	Key      uint64 // of the API key, if that has limits of its own
+	Arrived  int64  // Unix nanoseconds; only orders tickets, the same way on every gateway
+	From, To int64  // when the request is expected back
+	Last     int64  // when the last of the identical requests was told to come back
 	Rates    RateSet
 	Rank     Rank
 	Repeated bool  // identical requests come from several clients, or from one that does not wait
 	Early    uint8 // attempts that came before From, since the last one that did not; at most impatientAfter
+
+	Amounts [MaxRates]int64 // needed of each rate; last, because most scans do not read it
 }
 
 // RateSet has a bit for each rate that a request waits for; see Rate.Bit.
@@ -89,6 +90,10 @@ type List struct {
 	tickets   []Ticket // sorted by From
 	keepUntil int64
 
+	// The rates that have a ticket with priority, and a repeated one. Each may have further bits until the next Prune. They spare
+	// a flood of different requests from scanning a full list for every rate.
+	withPriority, withRepeats RateSet
+
 	recent   Usage // decays with usageMemory
 	recentAt int64
 
@@ -116,15 +121,27 @@ func Prune(w *List, now int64) *List {
 	if w.full() {
 		grace = 0
 	}
+	w.withPriority, w.withRepeats = 0, 0
 	for i := len(w.tickets) - 1; i >= 0; i-- {
 		if t := &w.tickets[i]; now > max(t.To, t.Last)+grace {
 			w.tickets = slices.Delete(w.tickets, i, i+1)
+		} else {
+			w.note(t)
 		}
 	}
 	if len(w.tickets)+len(w.Waiters) == 0 && now > w.keepUntil {
 		return nil
 	}
 	return w
+}
+
+func (w *List) note(t *Ticket) {
+	if t.Rank > Refused {
+		w.withPriority |= t.Rates
+	}
+	if t.Repeated {
+		w.withRepeats |= t.Rates
+	}
 }
 
 // Len returns the number of tickets.
@@ -171,6 +188,7 @@ func (w *List) apply(t Ticket) {
 	if t.Rank < removed && len(w.tickets) < MaxRetryTickets+MaxWaiters {
 		i, _ := slices.BinarySearchFunc(w.tickets, t.From+1, func(old Ticket, from int64) int { return cmp.Compare(old.From, from) })
 		w.tickets = slices.Insert(w.tickets, i, t)
+		w.note(&t)
 	}
 }
 

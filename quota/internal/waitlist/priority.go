@@ -1,8 +1,6 @@
 package waitlist
 
 import (
-	"slices"
-
 	"github.com/queengate/queengate/quota/internal/limit"
 )
 
@@ -113,12 +111,12 @@ func (w *List) Reserved(p *Position, r *Rate) int64 {
 	// A full bucket wastes its refill, so tickets that may never be redeemed leave room for a second of it.
 	most := spare - b.Rate
 	// Where clients repeat push bodies, an apparent retry may be a coincidence, so small requests keep using the rate.
-	repeats := r.Messages && slices.ContainsFunc(w.tickets, func(t Ticket) bool { return t.Repeated && t.Rates&r.Bit != 0 })
+	repeats := r.Messages && w.withRepeats&r.Bit != 0
 	if own.Repeated && own.Rank == New && p.Now <= own.To {
 		// An identical request has just been admitted. This is its client's next one, and the others were here first.
 		reserved = float64(b.Rate) * float64(own.Last+limit.Second-p.Now) / float64(limit.Second)
 	}
-	for j := range w.tickets {
+	for j := 0; j < len(w.tickets) && w.withPriority&r.Bit != 0; j++ {
 		t := &w.tickets[j]
 		if !p.competes(t, r) || !p.yieldsTo(t) {
 			continue
