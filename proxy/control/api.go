@@ -87,6 +87,8 @@ type API struct {
 	started time.Time
 	// The database serializes writers. Queueing them here keeps the pool free for readers, and lets tenants take turns.
 	writer *fair.Places[uuid.UUID]
+	// readers has a slot for each connection of the pool, so that reads wait by tenant here and not in order of arrival there.
+	readers *fair.Places[uuid.UUID]
 	// budgets maps the id of a console user to a *rate.Limiter.
 	budgets sync.Map
 
@@ -106,6 +108,9 @@ type API struct {
 // New returns an API, and makes the gateway record usage, refusals, demand and audit entries for it. It does no I/O.
 func New(o Options) *API {
 	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: newWriter()}
+	if o.Pool != nil {
+		a.readers = fair.NewPlaces[uuid.UUID](int(o.Pool.Config().MaxConns), 1, fair.NoLimit, nil)
+	}
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)
 	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)

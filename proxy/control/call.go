@@ -122,6 +122,12 @@ func (c *call) handle(methods map[string]*route) (_ *response, err error) {
 		}
 		return res, nil
 	}
+	return c.read()
+}
+
+// read runs the handler with its statements in the tenant's turns. As with writes, all operators count as one tenant.
+func (c *call) read() (*response, error) {
+	c.db = fairReader{c.db, c.api.readers, c.tenant}
 	out, err := c.run()
 	if err != nil {
 		return nil, err
