@@ -48,9 +48,11 @@ func (b *Budget) Release(l *Cluster, n int64) {
 }
 
 // MayDelay reports whether a body that is in memory may stay there while its request is delayed. A quarter of the budget,
-// and of the cluster's share, is left to requests that need not wait, such as acks.
+// and of the cluster's share, is left to requests that need not wait, such as acks. Only a cluster that holds at most a
+// sixteenth of what is free may wait in the budget's last quarter, so that others' bodies do not take its delays away.
 func (b *Budget) MayDelay(l *Cluster) bool {
-	return b.used.Load() <= b.total/4*3 && l.bodyBytes.Load() <= b.share/4*3
+	used, own := b.used.Load(), l.bodyBytes.Load()
+	return own <= b.share/4*3 && (used <= b.total/4*3 || own <= (b.total-used)/16)
 }
 
 // Used returns the bytes that are reserved.

@@ -93,3 +93,27 @@ func TestTheLargestBodyFitsASmallBudgetBesideAnotherCluster(t *testing.T) {
 		t.Error("a body that fits is refused")
 	}
 }
+
+func TestASmallClusterMayBeDelayedBesideClustersAtTheirShares(t *testing.T) {
+	t.Parallel()
+	b, busy := NewBudget(64<<20, MinBuffer), &Cluster{}
+	for range 4 {
+		for busy = (&Cluster{}); b.Take(busy, MinBuffer); {
+		}
+	}
+	if b.MayDelay(busy) {
+		t.Errorf("a cluster with %d bytes may wait in the last quarter", busy.bodyBytes.Load())
+	}
+	delayed := 0
+	for small := (&Cluster{}); b.Take(small, MinBuffer); small, delayed = (&Cluster{}), delayed+1 {
+		if !b.MayDelay(small) {
+			break
+		}
+	}
+	if delayed == 0 {
+		t.Error("a cluster with one small body may not wait")
+	}
+	if !b.Take(&Cluster{}, MinBuffer) {
+		t.Errorf("%d delayed bodies leave no room for an ack", delayed)
+	}
+}
