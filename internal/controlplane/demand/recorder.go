@@ -3,7 +3,6 @@ package demand
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -77,7 +76,7 @@ func (r *Recorder) flush(ctx context.Context, now time.Time, all bool) error {
 	}
 	for len(r.unsaved) > 0 {
 		if err := r.saveOldest(ctx); err != nil {
-			r.unsaved = slices.Delete(r.unsaved, 0, max(0, len(r.unsaved)-maxUnsavedRows))
+			r.unsaved = trimUnsaved(r.unsaved)
 			return fmt.Errorf("save demand: %w", err)
 		}
 	}
@@ -98,4 +97,21 @@ func (r *Recorder) saveOldest(ctx context.Context) error {
 	// A commit that reports an error may have succeeded, and repeating it would invent a peak of twice the demand.
 	r.unsaved = r.unsaved[n:]
 	return tx.Commit(ctx)
+}
+
+// trimUnsaved keeps at most maxUnsavedRows, in order. The cluster with the most rows loses its oldest.
+func trimUnsaved(rows []row) []row {
+	if len(rows) <= maxUnsavedRows {
+		return rows
+	}
+	kept := fair.NewMap[uuid.UUID, int, struct{}](maxUnsavedRows, 0)
+	for i := range rows {
+		kept.Put(rows[i].cluster, i, struct{}{}, 1)
+	}
+	trimmed := rows[:0]
+	for i := range kept.OldestFirst {
+		trimmed = append(trimmed, rows[i])
+	}
+	clear(rows[len(trimmed):])
+	return trimmed
 }
