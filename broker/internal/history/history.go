@@ -43,7 +43,7 @@ type queueKey struct {
 // Recorder counts queue activity and writes it once a minute, in one statement.
 //
 // Idle queues get no rows: an empty long poll is not activity, and the number of parked polls is written only when it
-// changes. A minute is kept until it is written and retried unchanged, so counts are exact. A killed broker loses its
+// changes. A minute is kept until it is written, and is stored only once, so counts are exact. A killed broker loses its
 // unwritten counts. The janitor deletes old rows.
 type Recorder struct {
 	deps   Deps
@@ -83,8 +83,8 @@ const (
 	writeTimeout = 5 * time.Second
 	// Interval is the width of a bucket.
 	Interval = time.Minute
-	// maxRows limits both the queues per minute and the unwritten rows, at about 250 bytes each. Beyond it, queues of the
-	// largest tenant and the oldest minutes are dropped and counted in Lost.
+	// maxRows limits both the queues per minute and the unwritten rows, at about 250 bytes each. Beyond it, rows of the
+	// largest tenant are dropped and counted in Lost.
 	maxRows = 100_000
 	// shutdownTimeout bounds the last write of a broker that stops.
 	shutdownTimeout = 2 * time.Second
@@ -204,9 +204,8 @@ func (h *Recorder) Flush(ctx context.Context, now time.Time) (unwritten int) {
 		h.waiting = append(h.waiting, m)
 		h.rows += 1 + len(m.Queues)
 	}
-	for h.rows > maxRows && len(h.waiting) > 1 {
-		h.Lost.Add(int64(len(h.waiting[0].Queues)))
-		h.dropFirstLocked()
+	if h.rows > maxRows && len(h.waiting) > 1 {
+		h.trimLocked()
 	}
 	for len(h.waiting) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
@@ -219,6 +218,28 @@ func (h *Recorder) Flush(ctx context.Context, now time.Time) (unwritten int) {
 		h.dropFirstLocked()
 	}
 	return len(h.waiting)
+}
+
+// trimLocked reduces the unwritten rows to maxRows. The tenant with the most loses its oldest. That is safe after a write with an
+// unknown outcome, because the store ignores a minute that it has.
+func (h *Recorder) trimLocked() {
+	for len(h.waiting) > maxRows/2 { // each minute also has a row for the process
+		h.Lost.Add(int64(len(h.waiting[0].Queues)))
+		h.dropFirstLocked()
+	}
+	kept := fair.NewMap[uuid.UUID, *store.QueueMinute, *store.Minute](int64(maxRows-len(h.waiting)), 0)
+	for _, m := range h.waiting {
+		for i := range m.Queues {
+			kept.Put(m.Queues[i].Tenant, &m.Queues[i], m, 1)
+		}
+		m.Queues = nil
+	}
+	for q, m := range kept.OldestFirst {
+		(*m).Queues = append((*m).Queues, *q)
+	}
+	rows := len(h.waiting) + kept.Len()
+	h.Lost.Add(int64(h.rows - rows))
+	h.rows = rows
 }
 
 func (h *Recorder) dropFirstLocked() {

@@ -1,7 +1,10 @@
 package history
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -57,5 +60,41 @@ func TestAWrittenMinuteIsLetGo(t *testing.T) {
 	h.dropFirstLocked()
 	if kept[0] != nil || len(h.waiting) != 1 || h.rows != 1 {
 		t.Errorf("the first minute is still held: %v; %d wait with %d rows", kept[0], len(h.waiting), h.rows)
+	}
+}
+
+// downStore refuses every write.
+type downStore struct{ noStore }
+
+func (downStore) WriteMinute(context.Context, store.Broker, *store.Minute) error {
+	return errors.New("database unavailable")
+}
+
+func TestTheTenantWithTheMostUnwrittenRowsLosesItsOldest(t *testing.T) {
+	t.Parallel()
+	polls := park.New(1)
+	defer polls.Close()
+	h := New("test", Deps{DB: downStore{}, Log: slog.New(slog.DiscardHandler), Park: polls, Work: &Totals{}})
+	const minutes, queues = 3, maxRows / 2
+	quiet, busy, now := uuid.New(), uuid.New(), time.Now()
+	for range minutes {
+		h.Pushed(quiet, "q", 1)
+		for i := range queues {
+			h.Pushed(busy, fmt.Sprint(i), 1)
+		}
+		now = now.Add(Interval)
+		h.Flush(t.Context(), now)
+	}
+	var kept []int
+	for _, m := range h.waiting {
+		if kept = append(kept, len(m.Queues)); !slices.ContainsFunc(m.Queues, func(q store.QueueMinute) bool { return q.Tenant == quiet }) {
+			t.Errorf("the quiet tenant lost the minute %v", m.Bucket)
+		}
+	}
+	if want := []int{1, queues + 1 - 2*minutes, queues + 1}; !slices.Equal(kept, want) {
+		t.Errorf("the minutes have %v rows, want %v", kept, want)
+	}
+	if lost, want := h.Lost.Load(), int64(minutes*(queues+2)-maxRows); h.rows != maxRows || lost != want {
+		t.Errorf("%d rows wait and %d are lost, want %d and %d", h.rows, lost, maxRows, want)
 	}
 }
