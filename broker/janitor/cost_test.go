@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/store"
@@ -208,6 +209,21 @@ func TestTheBacklogOfOneQueueDoesNotFillEveryWorkList(t *testing.T) {
 	for _, list := range []string{"retention_firm", "sidecar_due"} {
 		if w.number("SELECT count(*) FROM generate_series(1, 50) n, queen."+list+"(n / n) id WHERE id = $1", last.ID) == 0 {
 			t.Errorf("%s never starts with the last queue", list)
+		}
+	}
+}
+
+func TestWorkListsInterleaveTenants(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.fillAged(200, 1, "true", 24*time.Hour)
+	w.tenant = uuid.New()
+	w.queue("q", `"retentionEnabled":true,"retentionSeconds":60`)
+	quiet := w.partition("q", "p")
+	w.push(quiet, 24*time.Hour, 1)
+	for _, list := range []string{"retention_firm", "sidecar_due"} {
+		if n := w.number("SELECT count(*) FROM generate_series(1, 10) n, queen."+list+"(2 * n / n) id WHERE id = $1", quiet.ID); n != 10 {
+			t.Errorf("%s has the quiet tenant in %d of 10 lists of two partitions", list, n)
 		}
 	}
 }

@@ -147,14 +147,17 @@ BEGIN
 END $$;
 
 -- shuffled_due_queues is due_queues in an order that differs with p_now. In a fixed order, the backlog of the first queues would
--- fill every work list, and nothing of other tenants would be trimmed until it was gone.
+-- fill every work list, and nothing of other tenants would be trimmed until it was gone. Tenants are interleaved, so that each is
+-- equally likely to come first however many queues it has. No lock; one index probe per due queue.
 CREATE OR REPLACE FUNCTION queen.shuffled_due_queues(p_task text, p_now timestamptz, p_firm boolean DEFAULT false)
 RETURNS TABLE (queue_id bigint, oldest timestamptz)
 LANGUAGE plpgsql STABLE SET enable_sort = on SET jit = off AS $$
 DECLARE
     v_seed bigint := extract(epoch FROM p_now) * 1000000;
 BEGIN
-    RETURN QUERY SELECT d.queue_id, d.oldest FROM queen.due_queues(p_task, p_now, p_firm) d ORDER BY hashint8extended(d.queue_id, v_seed);
+    RETURN QUERY
+    SELECT d.queue_id, d.oldest FROM queen.due_queues(p_task, p_now, p_firm) d CROSS JOIN LATERAL queen.queue_rules(d.queue_id) r
+     ORDER BY row_number() OVER (PARTITION BY r.tenant_id ORDER BY hashint8extended(d.queue_id, v_seed)), uuid_hash_extended(r.tenant_id, v_seed);
 END $$;
 
 -- retention_firm lists at most p_limit partitions whose oldest segment goes whatever any group has done.
