@@ -333,3 +333,21 @@ func TestPausedAndDisabledWebhooksResumeWhileEventsArrive(t *testing.T) {
 		}
 	}
 }
+
+func TestTheTenantWithTheFewestRunningAttemptsGoesFirst(t *testing.T) {
+	w := newWorld(t)
+	quiet := w.hook(w.acme, 204)
+	quiet.queue(1)
+	w.attempt() // makes it the most recently served webhook
+	for range 3 {
+		w.hook(w.rival, 204).queue(1)
+	}
+	w.claim()
+	quiet.queue(1)
+	if d := w.claim(); d == nil || d.Webhook != quiet.id {
+		t.Error("a tenant's second attempt starts before another tenant's first")
+	}
+	if w.claim() == nil || w.claim() == nil {
+		t.Error("a tenant without competition cannot run all its webhooks")
+	}
+}

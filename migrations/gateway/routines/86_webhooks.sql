@@ -84,7 +84,8 @@ AS $$
     SELECT queengate.audit_webhook(p_webhook, 'webhook_resent');
 $$;
 
--- claim_webhook_delivery leases the least recently served webhook that has a due delivery, and returns the earliest one.
+-- claim_webhook_delivery leases a webhook that has a due delivery, and returns the earliest one. The tenant with the fewest running
+-- attempts goes first, and then the least recently served webhook. The operator's webhooks count as a tenant with none.
 -- Leasing the webhook means that a slow receiver occupies one sender in the whole fleet, whatever its backlog.
 CREATE OR REPLACE FUNCTION queengate.claim_webhook_delivery(p_lease interval) RETURNS TABLE (
     id uuid, webhook_id uuid, leased_until timestamptz, url text, of_operator boolean, secret bytea, previous_secret bytea,
@@ -95,10 +96,14 @@ AS $$
 DECLARE
     v_webhook uuid;
 BEGIN
+    WITH running AS MATERIALIZED (
+        SELECT c.tenant_id, count(*) AS attempts FROM queengate.webhooks w JOIN queengate.clusters c ON c.id = w.cluster_id
+        WHERE w.leased_until > now() GROUP BY c.tenant_id)
     SELECT w.id INTO v_webhook FROM queengate.webhooks w
+    LEFT JOIN (queengate.clusters c JOIN running r ON r.tenant_id = c.tenant_id) ON c.id = w.cluster_id
     WHERE w.active AND w.leased_until <= now() AND w.paused_until <= now()
         AND w.id IN (SELECT d.webhook_id FROM queengate.webhook_deliveries d WHERE d.next_attempt_at <= now())
-    ORDER BY w.leased_until LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
+    ORDER BY r.attempts NULLS FIRST, w.leased_until LIMIT 1 FOR NO KEY UPDATE OF w SKIP LOCKED;
     IF NOT FOUND THEN
         RETURN;
     END IF;
