@@ -47,6 +47,9 @@ const (
 	// that answer slowly hold up few others.
 	tendInterval = 5 * time.Second
 	tendAtOnce   = 32
+	// tendPerTenant bounds a tenant's sources in one round. It has at most eight issuers, but each edit of one leaves a source
+	// behind, which would let it fill every slot and prolong the round. The map's random order gives each source its chance.
+	tendPerTenant = tendAtOnce / 2
 )
 
 // sources are the keys of the tenants' issuers that have been used. Safe for concurrent use.
@@ -67,8 +70,9 @@ type sourceKey struct {
 
 // source is the keys of one issuer.
 type source struct {
-	keys *bearer.Remote
-	used atomic.Int64 // nanoseconds since 1970, to the minute
+	tenant uuid.UUID
+	keys   *bearer.Remote
+	used   atomic.Int64 // nanoseconds since 1970, to the minute
 }
 
 func newSources(cfg ForeignConfig) *sources {
@@ -106,7 +110,7 @@ func (ss *sources) of(i *plans.Issuer) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &source{keys: keys}
+	s := &source{tenant: i.Tenant, keys: keys}
 	ss.byKey[k] = s
 	return s, nil
 }
@@ -128,7 +132,11 @@ func (ss *sources) tend(ctx context.Context, now time.Time) {
 	ss.forget(now)
 	var fetching errgroup.Group
 	fetching.SetLimit(tendAtOnce)
+	tended := map[uuid.UUID]int{}
 	for _, s := range ss.inUse(now) {
+		if tended[s.tenant]++; tended[s.tenant] > tendPerTenant {
+			continue
+		}
 		fetching.Go(func() error {
 			s.keys.Tend(ctx, now)
 			return nil

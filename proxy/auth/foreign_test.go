@@ -597,3 +597,26 @@ func TestProviderTokenShapes(t *testing.T) {
 		t.Errorf("an Entra token is revoked under %q, want its uti (%v)", p.JTI, err)
 	}
 }
+
+func TestOneTenantCannotFillARoundOfRefreshes(t *testing.T) {
+	t.Parallel()
+	cfg := setupForeign(t).provider.foreign()
+	ss, busy, quiet := newSources(*cfg), uuid.New(), uuid.New()
+	var asked [2]atomic.Int64
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		asked[slices.Index([]string{busy.String(), quiet.String()}, r.URL.Path[1:])].Add(1)
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer provider.Close()
+	for _, tenant := range append(slices.Repeat([]uuid.UUID{busy}, 2*tendAtOnce), quiet) {
+		s, err := ss.of(&plans.Issuer{ID: uuid.New(), Tenant: tenant, KeysURL: provider.URL + "/" + tenant.String(), Algorithms: []string{"ES256"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.touch(now)
+	}
+	ss.tend(t.Context(), now)
+	if ofBusy, ofQuiet := asked[0].Load(), asked[1].Load(); ofBusy != tendPerTenant || ofQuiet != 1 {
+		t.Errorf("%d fetches of the busy tenant and %d of the quiet one, want %d and 1", ofBusy, ofQuiet, tendPerTenant)
+	}
+}
