@@ -63,10 +63,11 @@ type ACME struct {
 	issued, failed, limited atomic.Int64
 
 	// Owned by Run's goroutine.
-	replica  replica
-	subjects []Subject
-	paused   map[uuid.UUID]time.Time // rate-limited tenants; uuid.Nil for all
-	pruned   time.Time
+	replica   replica
+	subjects  []Subject
+	paused    map[uuid.UUID]time.Time // rate-limited tenants; uuid.Nil for all
+	lastOrder map[uuid.UUID]time.Time // by tenant, for an hour
+	pruned    time.Time
 }
 
 // managed is the state of a subject. It is immutable once published.
@@ -94,7 +95,7 @@ func OpenACME(ctx context.Context, log *slog.Logger, pool *pgxpool.Pool, cfg ACM
 		return nil, err
 	}
 	a := &ACME{
-		log: log, cfg: cfg, store: store, started: time.Now(), paused: map[uuid.UUID]time.Time{},
+		log: log, cfg: cfg, store: store, started: time.Now(), paused: map[uuid.UUID]time.Time{}, lastOrder: map[uuid.UUID]time.Time{},
 		orders: semaphore.NewWeighted(maxOrders), challengeReads: semaphore.NewWeighted(maxChallengeReads),
 		replica: replica{log: log, store: store, file: cfg.CacheFile},
 	}

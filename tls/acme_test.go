@@ -2,10 +2,12 @@ package tls
 
 import (
 	"crypto/tls"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -86,5 +88,29 @@ func TestWhenAnOrderIsDue(t *testing.T) {
 		if got := (&managed{Schedule: certstore.Schedule{Failures: failures}}).retryDelay(); got != want {
 			t.Errorf("delay after %d earlier failures: got %v, want %v", failures, got, want)
 		}
+	}
+}
+
+func TestTenantsTakeTurnsAtOrdering(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t, migrations.Gateway)
+	a, names := openIdle(t, pool, ""), map[string]*managed{}
+	a.cfg.OrdersPerHour, a.cfg.TenantOrdersPerHour = 100, 100
+	var busy, other uuid.UUID
+	must(0, pool.QueryRow(t.Context(), `SELECT queengate.create_tenant('busy'), queengate.create_tenant('other')`).Scan(&busy, &other))
+	for i, tenant := range []uuid.UUID{busy, busy, busy, other} {
+		name := fmt.Sprint("n", i, ".example")
+		names[name] = &managed{Subject: Subject{Name: name, Tenant: tenant, Custom: true}, since: time.Unix(int64(i), 0)}
+	}
+	a.names.Store(&names)
+	a.orders.TryAcquire(maxOrders)
+	var started []string
+	for range 3 {
+		a.orders.Release(1)
+		must(0, a.startDue(t.Context(), func(m *managed) { started = append(started, m.Name) }))
+		delete(names, started[len(started)-1])
+	}
+	if want := []string{"n0.example", "n3.example", "n1.example"}; !slices.Equal(started, want) {
+		t.Errorf("ordered %v, want %v", started, want)
 	}
 }

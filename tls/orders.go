@@ -58,10 +58,12 @@ func (m *managed) priority() int {
 	return 1
 }
 
-// startDue claims due names, as far as the limits allow, and passes each to start, which must run order.
+// startDue claims due names, as far as the limits allow, and passes each to start, which must run order. Within a priority,
+// the tenant whose last order is oldest goes first.
 func (a *ACME) startDue(ctx context.Context, start func(*managed)) error {
 	now := time.Now()
 	maps.DeleteFunc(a.paused, func(_ uuid.UUID, until time.Time) bool { return now.After(until) })
+	maps.DeleteFunc(a.lastOrder, func(_ uuid.UUID, at time.Time) bool { return now.Sub(at) > time.Hour })
 	var due []*managed
 	for _, m := range *a.names.Load() {
 		if a.due(m, now) && now.Sub(m.since) >= newNameDelay {
@@ -69,7 +71,8 @@ func (a *ACME) startDue(ctx context.Context, start func(*managed)) error {
 		}
 	}
 	slices.SortFunc(due, func(x, y *managed) int {
-		return cmp.Or(x.priority()-y.priority(), x.DueAt.Compare(y.DueAt), x.since.Compare(y.since))
+		return cmp.Or(x.priority()-y.priority(), a.lastOrder[x.Tenant].Compare(a.lastOrder[y.Tenant]),
+			x.DueAt.Compare(y.DueAt), x.since.Compare(y.since))
 	})
 	for _, m := range due {
 		if !a.paused[uuid.Nil].IsZero() || !a.paused[m.Tenant].IsZero() || !a.orders.TryAcquire(1) {
@@ -77,6 +80,7 @@ func (a *ACME) startDue(ctx context.Context, start func(*managed)) error {
 		}
 		claimed, err := a.claim(ctx, *m)
 		if claimed != nil {
+			a.lastOrder[m.Tenant] = now
 			start(claimed)
 			continue
 		}
