@@ -66,7 +66,7 @@ var tableBounds = map[string]bound{
 	"ephemeral_owners":    {other: "a row per tenant"},
 	"timer_counts":        {other: "two rows per tenant"},
 	"kv_usage":            {other: "a fixed number of rows per tenant"},
-	"config_changes":      {other: "16,384 rows, see config_slots"},
+	"config_changes":      {other: "131,072 rows, see config_slots"},
 	"config_version":      {other: "16 rows"},
 	"cell_totals":         {other: "one row"},
 	"system_state":        {other: "a row per switch, and one for the control database"},

@@ -1,5 +1,6 @@
--- config_slots is how many of each shard's latest versions config_changes keeps.
-CREATE OR REPLACE FUNCTION queen.config_slots() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 1024';
+-- config_slots is how many of each shard's latest versions config_changes keeps. One session always uses the same shard, so a
+-- shard must hold all requests that the largest built-in plan allows between two polls of the change feed.
+CREATE OR REPLACE FUNCTION queen.config_slots() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 8192';
 
 -- bump_config makes every broker expire what it has cached of a tenant's queues, at its next poll of the change feed. With
 -- p_fence, brokers also reload the fences. Call it last in the transaction that changed something: it locks one of the
