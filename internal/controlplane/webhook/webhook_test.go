@@ -336,11 +336,11 @@ func TestPausedAndDisabledWebhooksResumeWhileEventsArrive(t *testing.T) {
 
 func TestTheTenantWithTheFewestRunningAttemptsGoesFirst(t *testing.T) {
 	w := newWorld(t)
-	quiet := w.hook(w.acme, 204)
+	quiet, busy := w.hook(w.acme, 204), []*hook{w.hook(w.rival, 204), w.hook(w.rival, 204), w.hook(w.rival, 204)}
 	quiet.queue(1)
 	w.attempt() // makes it the most recently served webhook
-	for range 3 {
-		w.hook(w.rival, 204).queue(1)
+	for _, h := range busy {
+		h.queue(1)
 	}
 	w.claim()
 	quiet.queue(1)
