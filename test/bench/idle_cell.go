@@ -13,7 +13,7 @@ const (
 	idleTenants     = 10_000
 	idlePollTimeout = 30 * time.Second
 	idleCellSettle  = 4 * time.Minute  // for the polls to start, and the set-up's statistics and usage to be saved
-	idleCellWindow  = 15 * time.Minute // at least; the time between saves of idle tenants' demand and key use
+	idleCellWindow  = 30 * time.Minute // at least; the time between saves of idle tenants' demand
 )
 
 // idleCell measures what tenants cost who have consumed their only message and keep one poll parked.

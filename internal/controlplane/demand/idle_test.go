@@ -31,14 +31,14 @@ func (w *world) poll(length time.Duration) time.Time {
 	return start.Add(length)
 }
 
-func TestIdleClusterGetsFourSavesAnHourAndIsCompactedOnce(t *testing.T) {
+func TestIdleClusterGetsTwoSavesAnHourAndIsCompactedOnce(t *testing.T) {
 	w := newWorld(t)
 	now := w.poll(time.Hour)
-	if rows := w.rows(); rows != 6 { // the first poll, and four saves of which one spans two hours
-		t.Errorf("got %d rows in 60 minutes, want 6", rows)
+	if rows := w.rows(); rows != 4 { // the first poll, and two saves of which one spans two hours
+		t.Errorf("got %d rows in 60 minutes, want 4", rows)
 	}
-	if w.check(w.recorder.Compact(t.Context(), now)); w.rows() != 1+4 {
-		t.Errorf("got %d rows, want one for the finished hour and 4 untouched ones", w.rows())
+	if w.check(w.recorder.Compact(t.Context(), now)); w.rows() != 1+2 {
+		t.Errorf("got %d rows, want one for the finished hour and 2 untouched ones", w.rows())
 	}
 	w.gateways[0].Unpark(now)
 	for range 2 {

@@ -57,7 +57,7 @@ func (r *Recorder) activate(t *Tracker) {
 // Flush saves everything recorded so far. After an error the next call tries again.
 func (r *Recorder) Flush(ctx context.Context, now time.Time) error { return r.flush(ctx, now, true) }
 
-// FlushDue is Flush, except that it saves a cluster that only renews its long polls every 15 minutes.
+// FlushDue is Flush, except that it saves a cluster that only renews its long polls every half hour.
 func (r *Recorder) FlushDue(ctx context.Context, now time.Time) error {
 	return r.flush(ctx, now, false)
 }

@@ -33,7 +33,7 @@ type Tracker struct {
 
 // idleSaveSeconds bounds how late a preview sees the renewed polls of another gateway, and how many a crash loses. It divides
 // an hour, so that each hour is complete before it is compacted. Until the save, a cluster holds three bytes for each second.
-const idleSaveSeconds = 15 * 60
+const idleSaveSeconds = 30 * 60
 
 // buffer is the unsaved part of one hour.
 type buffer struct {
