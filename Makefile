@@ -34,10 +34,6 @@ export GOFLAGS := $(strip $(GOFLAGS) $(filter-out $(GOFLAGS),-trimpath))
 CHECK_GOFLAGS := $(shell scripts/goflags.sh)
 lint verify generate compat test-setup browser-setup rel-ci: export GOFLAGS := $(CHECK_GOFLAGS)
 
-# With inlining, go-redis takes the compiler more than a minute on one core, and every importer several seconds more. Releases,
-# `make install` and the full run keep it.
-build: export GOFLAGS += $(if $(TEST_FULL),,'-gcflags=github.com/redis/...=-l -dwarf=false')
-
 # Compilers and linters run faster with less garbage collection.
 build cross lint verify: export GOGC ?= 400
 
