@@ -128,7 +128,7 @@ func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (bo
 			e.Outcome = wire.OutcomeNone
 			return body, ask, e
 		}
-		defer endBodyTurn(turn, time.Now())
+		defer endBodyTurn(turn, len(body.Bytes), time.Now())
 	}
 	if ex.headers.Gzip {
 		if body, e = r.inflate(ex, body); e != nil {
@@ -140,13 +140,21 @@ func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (bo
 }
 
 // bodyPasses is what a body costs in all, as a multiple of its scan: the gateway also reads and forwards it, and the broker
-// reads, scans and copies it.
-const bodyPasses = 4
+// reads, scans and copies it. From hugeBody on, its commit also holds up those of other clusters, which share the write-ahead log.
+const (
+	bodyPasses     = 4
+	hugeBody       = 4 << 20
+	hugeBodyPasses = 16
+)
 
 // endBodyTurn ends a turn. After a slow scan it ends it later, without delaying the request, to charge for the other passes.
-func endBodyTurn(turn *fair.Turn[uuid.UUID], began time.Time) {
-	if took := time.Since(began); bodyPasses*took >= fair.SlowAfter {
-		time.AfterFunc((bodyPasses-1)*took, turn.End)
+func endBodyTurn(turn *fair.Turn[uuid.UUID], size int, began time.Time) {
+	passes := time.Duration(bodyPasses)
+	if size >= hugeBody {
+		passes = hugeBodyPasses
+	}
+	if took := time.Since(began); passes*took >= fair.SlowAfter {
+		time.AfterFunc((passes-1)*took, turn.End)
 		return
 	}
 	turn.End()

@@ -90,6 +90,42 @@ func TestCallsThatShareAKeyKeepTheirOrderInBundlesOfTheirOwn(t *testing.T) {
 	})
 }
 
+func TestAQuietTenantsBatchDoesNotTakeAllOfABusyTenantsCalls(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		busy, quiet int
+		want        string
+	}{
+		{90, 1, "[1 16 75]"},
+		{90, 0, "[1 90]"},  // a tenant alone
+		{25, 1, "[1 26]"},  // too few are left to matter
+		{45, 45, "[1 90]"}, // both are busy
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			combiner, bundles := echo(nil)
+			combiner.Max = 128
+			var wg sync.WaitGroup
+			next := 0
+			for i, n := range []int{1, c.busy, c.quiet} {
+				ins := make([]int, n)
+				for j := range ins {
+					ins[j], next = next, next+1
+				}
+				wg.Go(func() { combiner.Do(tracing.Span{}, []uuid.UUID{tenantA, tenantA, tenantB}[i], ins...) })
+				synctest.Wait()
+			}
+			wg.Wait()
+			var sizes []int
+			for _, b := range bundles() {
+				sizes = append(sizes, len(b))
+			}
+			if got := fmt.Sprint(sizes); got != c.want {
+				t.Errorf("%d and %d calls: batches of %s, want %s", c.busy, c.quiet, got, c.want)
+			}
+		})
+	}
+}
+
 func TestASlowBundleIsJoinedByASecondAndNoThird(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
