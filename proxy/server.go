@@ -26,14 +26,9 @@ const (
 // fasthttp's default of 4 KiB a longer one takes two, and the first wakes the client for nothing.
 const responseBuffer = 16 << 10
 
-// A connection can be reused only if the body of a refused request has been read, and clients send headers and body in
-// separate packets. So a refusal waits for a small body. If it is going to be delayed anyway, it waits longer and for a
-// larger body, up to the size that costs as much to read as the handshake of a new connection.
-const (
-	discardWait      = 20 * time.Millisecond
-	floodDiscardWait = time.Second
-	maxFloodBody     = 512 << 10
-)
+// maxFloodBody is the largest refused body that is read to keep its connection while refusals are being delayed. Reading it
+// costs about as much as the handshake of a new connection.
+const maxFloodBody = 512 << 10
 
 // newServer returns the fasthttp server behind every listener. It is set up to check headers before reading a body:
 //
@@ -92,19 +87,18 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	c.ex.refusal = g.evaluate(ctx, c, headersOnly)
 	asked := string(ctx.Request.Header.Peek(fasthttp.HeaderExpect)) == expectedByClient
 	if e := c.ex.refusal; e != nil {
-		c.ex.drainLimit = maxIgnoredBody
-		wait := discardWait
-		if g.overBudget(&c.ex) {
-			c.ex.drainLimit, wait = maxFloodBody, floodDiscardWait
+		size := ctx.Request.Header.ContentLength()
+		if c.ex.drainLimit = maxIgnoredBody; size > maxIgnoredBody && g.overBudget(&c.ex) {
+			c.ex.drainLimit = maxFloodBody
 		}
-		if size := ctx.Request.Header.ContentLength(); asked || e.Close || size < 0 || size > c.ex.drainLimit {
+		if asked || e.Close || size < 0 || size > c.ex.drainLimit {
 			c.LingerOnClose()
 			g.refuse(ctx, c, closing(e))
 			g.setBrowserHeaders(ctx, c)
 			c.ex.begun = false
 			return ctx.Response.StatusCode()
 		}
-		c.BeginDiscard(wait)
+		c.BeginDiscard()
 	}
 	c.DropContinue(!asked)
 	return fasthttp.StatusContinue

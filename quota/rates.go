@@ -171,9 +171,11 @@ func reportBucket(b *limit.Bucket, available int64) Report {
 // empty, more in debt.
 func (d *decision) rateLimited(i limitID, b *limit.Bucket, wait time.Duration) *wire.Error {
 	perSecond := d.perSecond(i)
-	e := wire.Errorf(wire.RateLimited, "the %s's %s rate of %s per second (burst %s) is used up",
-		i.ownerText("key", "cluster"), specs[i].noun, decimal(perSecond), decimal(limit.Tokens(b.Capacity)))
-	e.RetryAfter = wait
+	e := &wire.Error{ // without fmt, because a flood comes here for every request
+		Code: wire.RateLimited, RetryAfter: wait,
+		Detail: "the " + i.ownerText("key", "cluster") + "'s " + specs[i].noun + " rate of " + decimal(perSecond) + " per second (burst " +
+			decimal(limit.Tokens(b.Capacity)) + ") is used up",
+	}
 	used := perSecond * float64(b.Capacity-b.Level) / float64(b.Capacity)
 	e.Limit = &wire.Limit{
 		Name: specs[i].name, Limit: perSecond, Used: math.Round(used*1000) / 1000, Unit: specs[i].plan.Unit,
@@ -205,4 +207,9 @@ func (d *decision) perSecond(i limitID) float64 {
 	return *perSecond
 }
 
-func decimal(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
+func decimal(f float64) string {
+	if n := int64(f); float64(n) == f {
+		return strconv.FormatInt(n, 10) // several times faster
+	}
+	return strconv.FormatFloat(f, 'f', -1, 64)
+}

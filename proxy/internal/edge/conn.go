@@ -17,6 +17,10 @@ var errRefused = errors.New("the request is refused")
 // expected, so that it can check the headers first, and drops this response for clients that did not ask for it.
 var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
 
+// discardWait is how long a refusal waits for a small body. Clients send headers and body in separate packets, and a
+// connection can be reused only if the body has been read. It allows for a busy machine, where a handshake hurts most.
+const discardWait = 500 * time.Millisecond
+
 // Bounds of a lingering close: long enough for a client that sends its whole body before it reads the response.
 const (
 	lingerTime  = 5 * time.Second
@@ -130,8 +134,8 @@ func (c *Conn) CountIn(counter *atomic.Int64) int64 {
 // DropContinue says whether to discard the next write if it is a "100 Continue" response.
 func (c *Conn) DropContinue(drop bool) { c.dropContinue = drop }
 
-// BeginDiscard gives the body of a refused request some time to arrive. After that, reads fail until EndDiscard.
-func (c *Conn) BeginDiscard(wait time.Duration) { c.discardUntil = time.Now().Add(wait) }
+// BeginDiscard gives the body of a refused request a moment to arrive. After that moment, reads fail until EndDiscard.
+func (c *Conn) BeginDiscard() { c.discardUntil = time.Now().Add(discardWait) }
 
 // EndDiscard restores normal reads after BeginDiscard.
 func (c *Conn) EndDiscard() { c.discardUntil = time.Time{} }
