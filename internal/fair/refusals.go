@@ -15,6 +15,9 @@ const (
 	// MaxRefusalDelay bounds the debt of a budget. It is below five seconds, a common timeout of HTTP clients.
 	MaxRefusalDelay = 4 * time.Second
 
+	// releaseStep groups the ends of long delays, because waking an idle process costs more than a refusal.
+	releaseStep = 25 * time.Millisecond
+
 	connectionCost = 10       // of a TLS handshake
 	bytesPerUnit   = 32 << 10 // read and scanned
 )
@@ -48,7 +51,8 @@ func (b *RefusalBudget) Charge(cost int64, perSecond float64, now time.Time) tim
 			continue
 		}
 		if zeroAt > t+MaxRefusalDelay {
-			return MaxRefusalDelay - rand.N(MaxRefusalDelay*3/4) // or clients that were refused together would return together
+			// With equal delays, clients that were refused together would return together.
+			return (t + MaxRefusalDelay - rand.N(MaxRefusalDelay*3/4-releaseStep)).Truncate(releaseStep) - t
 		}
 		return max(0, zeroAt-t)
 	}
