@@ -245,7 +245,7 @@ func (w *world) refusing(s scene) func(context.Context, time.Duration) (sample, 
 		}
 		conns, perSecond := refusedConns, 0
 		if s.delayed {
-			d = 30 * time.Second // requests that overlap an end of the measurement are not counted
+			d = max(d, 15*time.Second) // several of the longest delays
 			if conns = delayedConns; s.proxy != "gateway" {
 				perSecond = delayedConns * 2 / 5 // the gateway delays each refusal by 2.5 s on average
 			}

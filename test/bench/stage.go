@@ -248,8 +248,8 @@ func (st *stage) measure(ctx context.Context, d time.Duration, c calls) (s sampl
 				end(err)
 				return err
 			}
-			// Of an even rate everything counts that was due, however late its answer was.
-			if now := time.Now(); !at.Before(from) && (c.perSecond > 0 || !now.After(until)) {
+			// Of an even rate everything counts that was due, however late its answer was. Otherwise a call counts when it ends.
+			if now := time.Now(); c.perSecond > 0 && !at.Before(from) || c.perSecond == 0 && !now.Before(from) && !now.After(until) {
 				flights[i] = append(flights[i], flight{at, now.Sub(at)})
 			}
 		}
