@@ -107,6 +107,7 @@ type exchange struct {
 	// What a refusal costs, and its delay; see refusal.go.
 	paced       bool              // refuse charges the budget; false for a schedule's tick and for the calls of a Kafka request
 	authorized  bool              // checkAccess has passed
+	waitsItself bool              // its client is an SDK that pauses after this refusal
 	firstOnConn bool              // the connection was opened for it
 	pause       time.Duration     // since the connection's last response
 	finished    time.Time         // when it was answered

@@ -96,7 +96,7 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	w.WriteHeader(http.StatusOK)
 	g.linkError(&ctx.Response)
 	if ctx.Response.StatusCode() >= 400 {
-		g.paceErrorResponse(&ctx.Response, ex)
+		g.paceErrorResponse(ctx, ex)
 	}
 	httpkit.SetRequestID(&ctx.Response.Header, ex.id)
 	g.finish(ex, ctx.Response.StatusCode(), "", "", w.size)

@@ -31,6 +31,7 @@ func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error)
 	ex := &c.ex
 	var paced, least time.Duration
 	if ex.paced && ex.result == nil { // the result of an ack must not wait
+		ex.waitsItself = waitsItself(ctx, e.Code.Status())
 		paced = g.chargeRefusal(ex, max(ex.bytesIn, ctx.Request.Header.ContentLength()), e.Close, retryTime(e.Code, e.RetryAfter))
 	}
 	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || ex.throttled {
@@ -66,10 +67,31 @@ func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryA
 	case retryAfter > 0:
 		longest = min(longest, retryAfter)
 	}
-	if !ex.belongsToCluster() {
-		return min(longest, g.addressRefusals.Of(ex.client.Addr).Charge(cost, fair.RefusalRate, time.Now()))
+	if ex.waitsItself {
+		longest = min(longest, maxSDKDelay)
 	}
-	return g.gate.DelayRefusal(ex.cluster, cost, longest, time.Now())
+	var delay time.Duration
+	if ex.belongsToCluster() {
+		delay = g.gate.DelayRefusal(ex.cluster, cost, longest, time.Now())
+	} else {
+		delay = min(longest, g.addressRefusals.Of(ex.client.Addr).Charge(cost, fair.RefusalRate, time.Now()))
+	}
+	if retryAfter > time.Second && !ex.waitsItself && delay+wholeSeconds(retryAfter-delay) > wholeSeconds(retryAfter) {
+		return delay.Truncate(time.Second) // otherwise the header, which is rounded up, would add to the wait
+	}
+	return delay
+}
+
+func wholeSeconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
+
+// maxSDKDelay bounds the delay of a refusal after which the SDK pauses anyway. An SDK has 128 requests in flight, so longer delays
+// would hold up its other calls. This one still slows an application that has turned retries off and loops.
+const maxSDKDelay = 100 * time.Millisecond
+
+var sdkAgent = []byte("queengate-")
+
+func waitsItself(ctx *fasthttp.RequestCtx, status int) bool {
+	return (status == fasthttp.StatusTooManyRequests || status >= 500) && bytes.Contains(ctx.Request.Header.UserAgent(), sdkAgent)
 }
 
 // belongsToCluster reports whether the request has a credential of the cluster that it names. Nobody else may spend its budget.
@@ -94,10 +116,12 @@ func markDelayed(h *fasthttp.ResponseHeader, delay time.Duration) {
 var retryAfterMember = []byte(`,"retry_after_ms":`)
 
 // paceErrorResponse is the budget's part of refuse for an error response that a broker or a mount has written.
-func (g *Gateway) paceErrorResponse(r *fasthttp.Response, ex *exchange) {
+func (g *Gateway) paceErrorResponse(ctx *fasthttp.RequestCtx, ex *exchange) {
 	if !ex.paced || ex.result != nil {
 		return
 	}
+	r := &ctx.Response
+	ex.waitsItself = waitsItself(ctx, r.StatusCode())
 	before, rest, _ := bytes.Cut(r.Body(), retryAfterMember)
 	after := bytes.TrimLeft(rest, "0123456789")
 	millis, _ := strconv.Atoi(string(rest[:len(rest)-len(after)])) // zero without the member

@@ -62,8 +62,12 @@ func TestEveryKindOfRefusalIsDelayedBeyondItsBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			hold := 5 * time.Millisecond
+			if c.status == 429 || c.status == 503 {
+				hold = time.Second / 4 // their Retry-After allows only whole seconds
+			}
 			w := setup(t, options{
-				config: holding(5 * time.Millisecond), facts: c.facts, mounts: []Mount{{Prefix: "/mounted/", Handler: http.NotFoundHandler()}},
+				config: holding(hold), facts: c.facts, mounts: []Mount{{Prefix: "/mounted/", Handler: http.NotFoundHandler()}},
 				broker: func(ctx *fasthttp.RequestCtx) {
 					httpkit.WriteError(ctx, &wire.Error{Code: wire.BrokerOverloaded, RetryAfter: 3 * time.Second}, "id")
 				},
@@ -121,6 +125,29 @@ func TestLongestDelayOfARefusal(t *testing.T) {
 			if got := w.gateway.chargeRefusal(ex, c.bytes, false, c.retryAfter); got > c.want || got < min(c.want, time.Second) {
 				t.Fatalf("%s: delay %v, want up to %v", name, got, c.want)
 			}
+		}
+	}
+}
+
+func TestADelayAddsNothingToTheRetryAfterHeader(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{config: holding(time.Second)})
+	w.spendBudget()
+	for wait := 1010 * time.Millisecond; wait < 6*time.Second; wait += 10 * time.Millisecond {
+		delay := w.gateway.chargeRefusal(&exchange{cluster: w.cluster, authorized: true, firstOnConn: true}, 0, false, wait)
+		if total := delay + wholeSeconds(wait-delay); delay < time.Second || total < wait || total > wholeSeconds(wait) {
+			t.Fatalf("a wait of %v takes %v after a delay of %v", wait, total, delay)
+		}
+	}
+}
+
+func TestAnSDKIsDelayedOnlyBriefly(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{config: holding(time.Second), facts: func(w *world) { w.cluster.Status = plans.Paused }})
+	w.spendBudget()
+	for _, agent := range []string{"billing/1.4 queengate-go/v0.8.0", "queengate-python/0.8.0", "queengate-typescript"} {
+		if r := w.ask(w.push(aPush, "User-Agent: "+agent)); r.StatusCode != 429 || r.delay() != maxSDKDelay {
+			t.Errorf("%s: got %d with a stated delay of %v", agent, r.StatusCode, r.delay())
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 		g.recorder.recordBrokerResponse(ex, status, ctx.Response.Body())
 		g.linkError(&ctx.Response)
 		if status >= 500 { // the plan has paid for a broker's other refusals
-			g.paceErrorResponse(&ctx.Response, ex)
+			g.paceErrorResponse(ctx, ex)
 		}
 		g.finish(ex, status, codeOfResponse(status, ctx.Response.Body()), "", len(ctx.Response.Body()))
 	}

@@ -76,7 +76,7 @@ type EffectiveLimits struct {
 	Month              string          `json:"month" doc:"YYYY-MM in the tenant's time zone."`
 	BlockReasons       []string        `json:"block_reasons" doc:"Why pushes are refused: storage, monthly_quota or a lifecycle state."`
 
-	DelayedRefusals int64      `json:"delayed_refusals" doc:"Refusals that were delayed because clients retried without a pause."`
+	DelayedRefusals int64      `json:"delayed_refusals" doc:"Refusals that were delayed because there were too many."`
 	LastDelayedAt   *time.Time `json:"last_delayed_at" doc:"When the last of them was delayed. Null if there is none."`
 }
 

@@ -40,9 +40,8 @@ export function Levels({ url, refusals, own }: { url: string; refusals: string; 
           {effective.block_reasons.length > 0 && <Notice tone="bad">{explainBlock(...effective.block_reasons)}</Notice>}
           {refusedRecently({ last_refused_at: effective.last_delayed_at }) && (
             <Notice tone="warn">
-              Refusals are being delayed ({count(effective.delayed_refusals)} so far), because a client retries without
-              a pause. Make it wait for <code>Retry-After</code>, and stop it from repeating other errors. Accepted
-              requests are not delayed.
+              Refusals are being delayed ({count(effective.delayed_refusals)} so far), because there are so many. Look
+              for a client that retries without a pause. Accepted requests are not delayed.
             </Notice>
           )}
           {own && effective.levels.some((l) => l.name === 'storage' && isFilling(l)) && <LargestQueues />}
