@@ -245,7 +245,7 @@ func (w *world) refusing(s scene) func(context.Context, time.Duration) (sample, 
 		}
 		conns, perSecond := refusedConns, 0
 		if s.delayed {
-			d = max(d, 15*time.Second) // several of the longest delays
+			d, st.slowCalls = max(d, 15*time.Second), s.proxy == "gateway" // several of the longest delays
 			if conns = delayedConns; s.proxy != "gateway" {
 				perSecond = delayedConns * 2 / 5 // the gateway delays each refusal by 2.5 s on average
 			}

@@ -35,6 +35,7 @@ type stage struct {
 	profile                func(d time.Duration) (finish func() error)
 	stops                  []func() error
 	domains                []customDomain
+	slowCalls              bool // calls take seconds, so those that began before a measurement count too
 }
 
 // on runs f on a stage of its own.
@@ -248,8 +249,9 @@ func (st *stage) measure(ctx context.Context, d time.Duration, c calls) (s sampl
 				end(err)
 				return err
 			}
-			// Of an even rate everything counts that was due, however late its answer was. Otherwise a call counts when it ends.
-			if now := time.Now(); c.perSecond > 0 && !at.Before(from) || c.perSecond == 0 && !now.Before(from) && !now.After(until) {
+			// Of an even rate everything counts that was due, however late its answer was.
+			now := time.Now()
+			if inside := !at.Before(from) || st.slowCalls && now.After(from); inside && (c.perSecond > 0 || !now.After(until)) {
 				flights[i] = append(flights[i], flight{at, now.Sub(at)})
 			}
 		}
