@@ -6,12 +6,14 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 // A token without payload access sees messages without their payloads, and cannot use routes that only return payloads.
 // TestReadingShowsPayloadsToWhoMaySeeThem in test/e2e checks every read route through a gateway.
 func TestATokenWithholdsPayloads(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, func(c *Config) {

@@ -67,6 +67,7 @@ func txnsOf(p browsePage) string {
 }
 
 func TestBrowsingDerivesStatusFromCursors(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	checkBrowsedStatuses(t, setup(t, nil))
 }

@@ -131,6 +131,7 @@ func TestASeekWakesAParkedPopAndEndsLeases(t *testing.T) {
 }
 
 func TestSeekReachesOtherBrokers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	here, there := serve(t, pool, nil), serve(t, pool, nil)

@@ -54,6 +54,7 @@ func (w *world) work(queue string) {
 }
 
 func TestThroughputCountsEveryCompletedMessage(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.do("POST", "/api/v1/configure", `{"queue":"dropped","options":{"retryLimit":0,"deadLetterQueue":false,"dlqAfterMaxRetries":false}}`).want(t, 200)

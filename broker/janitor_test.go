@@ -11,6 +11,7 @@ import (
 
 // A running broker applies retention by itself, credits the bytes to the tenant, and records the history.
 func TestRetentionRunsInTheBroker(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.Janitor = janitor.Config{Interval: janitor.MinInterval} })
 	w.do("POST", "/api/v1/configure", `{"queue":"orders","options":{"retentionEnabled":true,"retentionSeconds":3600}}`).want(t, 200)

@@ -174,6 +174,7 @@ func TestJobWaitsUntilEveryGroupHasFinishedIt(t *testing.T) {
 }
 
 func TestCancelledJobsLeaveTheLists(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	w.unordered()

@@ -113,6 +113,7 @@ func TestReadinessFailsBeforeTheDrain(t *testing.T) {
 // TestStartAndStop runs brokers that are stopped at once, twice, before they begin and while they serve, and counts
 // goroutines afterwards.
 func TestStartAndStop(t *testing.T) {
+	testkit.SkipIfShort(t)
 	pool := pgtest.New(t, migrations.Broker)
 	db := store.New(pool)
 	if err := pool.Ping(t.Context()); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -106,6 +107,7 @@ func TestABrokerWithoutTenantsRemovesNone(t *testing.T) {
 
 // Spooled messages of a removed tenant are dropped and counted. Those of other tenants are stored.
 func TestSpoolDropsMessagesOfARemovedTenant(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)

@@ -4,10 +4,12 @@ import (
 	"os"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 func TestAnUpgradeRepairsErrorTextsThatEndInsideACharacter(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	migration, err := os.ReadFile("broker/00042_error_texts_and_kv_offset.sql")
 	if err != nil {

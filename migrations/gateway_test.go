@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -142,6 +143,7 @@ func TestEveryWriterIsAuditedAndAnnounced(t *testing.T) {
 }
 
 func TestWritersRefuse(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	nobody := uuid.New()
@@ -436,6 +438,7 @@ func TestLimitsOfAKeyAreMerged(t *testing.T) {
 
 // Whatever number a plan has, a patch and an override may name.
 func TestEveryLimitOfAPlanMayBeSet(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	names := scan[[]string](w, `SELECT array_agg(column_name::text ORDER BY ordinal_position) FROM information_schema.columns

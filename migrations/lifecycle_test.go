@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // lease takes the lease of the wipe for a holder, 0 when another has it.
@@ -42,6 +43,7 @@ func (w *world) refused(what, state, sql string, args ...any) {
 // Every state may follow every other, except that nothing follows deleting; a change leaves one audit row, and the state
 // that was there already none.
 func TestTransitionsOfTheLifeCycle(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	states := []string{"active", "grace", "push_blocked", "export_only", "paused", "suspended", "deleting"}

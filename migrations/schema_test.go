@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/migrations"
 )
 
@@ -42,6 +43,7 @@ SELECT string_agg(text, E'\n\n' ORDER BY part, name COLLATE "C", text COLLATE "C
 ) objects (part, name, text)`
 
 func TestReadableSchemaIsUpToDate(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for set, schema := range map[migrations.Set]string{migrations.Broker: "queen", migrations.Gateway: "queengate"} {
 		files, err := filepath.Glob(filepath.Join(string(set), "routines", "*.sql"))

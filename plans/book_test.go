@@ -439,6 +439,7 @@ type step struct {
 // TestNotificationsApplyChanges: with the poll out of the way, every kind of change arrives by NOTIFY alone, and the
 // incremental snapshot equals the one a fresh load gives.
 func TestNotificationsApplyChanges(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.listening()

@@ -328,6 +328,7 @@ func TestCacheExpiresDuringALongOutage(t *testing.T) {
 }
 
 func TestUnchangedFileIsRenewed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)

@@ -112,6 +112,7 @@ func TestLoadOutlastsItsTimeoutWhileRowsArrive(t *testing.T) {
 
 // One cache follows the change log, another reloads after each change, and a third restarts with the file from before it.
 func TestComparingRowsFindsEveryKindOfChange(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f, file := setup(t, time.Hour), testFile(t)
 	following, reloading := f.written(testFile(t)), f.written(testFile(t))

@@ -7,10 +7,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestRestrictedKeyHasNoScopesWithoutItsLists(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.furnish()

@@ -115,6 +115,7 @@ func (w *world) runGate() {
 // The slots in Redis are the polls that clients hold open on all gateways: after some of them hung up, and, by the
 // audit, after Redis has lost them.
 func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	server := redistest.New(t)
 	address, parked, _ := parking(t)

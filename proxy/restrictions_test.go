@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -121,6 +122,7 @@ func (w *world) wantForbidden(method, text string) {
 }
 
 func TestRestrictedCredentialsOnEveryRoute(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w, p := setupIssuer(t, options{broker: respondOK})
 	w.enableFeatures()

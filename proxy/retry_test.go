@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
@@ -142,6 +143,7 @@ func blackHole(t *testing.T) string {
 
 // The time to connect is bounded, for itself and far below the time of a request.
 func TestABrokerThatTakesNoConnectionIsGivenUp(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	gone := blackHole(t)
 	healthy := newScripted(t, nil)

@@ -221,6 +221,7 @@ func TestAClientThatHangsUpWaitingForASlotIsGone(t *testing.T) {
 }
 
 func TestAGatewayThatStaysFullRefusesPushesAtOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setupOne(t, options{})
 	w.dial().send(w.push(aPush))

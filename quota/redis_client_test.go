@@ -127,6 +127,7 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 }
 
 func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	link := redistest.NewLink(t, redistest.New(t).Options())
 	link.Slow(time.Second) // one round trip fits the budget; a handshake before it does not
@@ -210,6 +211,7 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 }
 
 func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	peers := WithPeers(meter.NewStore(pgtest.New(t, migrations.Gateway)))
 	testGate(peers).countPeers(t.Context()) // has no Redis, and never announces itself again
@@ -225,6 +227,7 @@ func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
 }
 
 func TestTheWarningOfMultipliedPlansEndsWithItsCause(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	store := meter.NewStore(pgtest.New(t, migrations.Gateway))
 	g, withoutRedis := newFleetWorld(t, redistest.Options(t), false).gate(nil, WithPeers(store)), testGate(WithPeers(store))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/migrations"
@@ -31,6 +32,7 @@ func (s saidAlone) SayAlone(ctx context.Context, gateway string) error {
 
 // A gateway that runs says by itself that it is alone, once Redis does not answer.
 func TestDegradedGatewayRegistersItself(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	db := pgtest.New(t, migrations.Gateway)
 	link := redistest.NewLink(t, redistest.Options(t))

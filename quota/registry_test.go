@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
@@ -316,6 +317,7 @@ func TestAListingThatPanicsIsOver(t *testing.T) {
 }
 
 func TestNamesBeyondTheGatewaysLimitAreLeftToTheBroker(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	g, _, clock := gateWithNames()
 	calls := 0

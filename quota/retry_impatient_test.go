@@ -3,6 +3,8 @@ package quota
 import (
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestImmediateRetriesReserveNothing(t *testing.T) {
@@ -50,6 +52,7 @@ func TestARaisedRateDropsTheTicketsOfTheOldOne(t *testing.T) {
 
 // A client that has stopped repeating a refused request finds every token that the plan has added since.
 func TestRepeatedRefusalsCostNoTokens(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const ms = time.Millisecond
 	for _, n := range []int{1, 3} {

@@ -6,9 +6,12 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestRepeatedBodiesOfManySizesDoNotWasteTheRate(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const rate, burst, seconds = 60, 20, 12
 	for seed := range uint64(100) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/waitlist"
@@ -104,6 +105,7 @@ func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, 
 // A batch as large as the burst fits only a full bucket, so each moment that a retry is late wastes refill, and each one
 // that it is early wastes an attempt. Such clients do worse, but stay well within the ten attempts of Queen's SDKs.
 func TestBatchesAsLargeAsTheBurstGetIn(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	p := producers{clients: 8, pushes: 10, groups: 1, batches: []int{100}, rate: 20, burst: 100}
 	for _, n := range []int{1, 3} {
@@ -143,6 +145,7 @@ func TestClientsThatIgnoreRetryAfterStillGetTheRate(t *testing.T) {
 }
 
 func TestSingleClientIsAdmittedAfterRetryAfterWithAnyBody(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, n := range []int{1, 3} {
 		gates, c, now := gatewaysOf(t, n), clusterWith(requestRate(0.4, 1)), start

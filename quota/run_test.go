@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"pgregory.net/rapid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/redispipe"
@@ -164,6 +165,7 @@ func contents(t testing.TB, client *redis.Client, prefix string) map[string]any 
 
 // Requests that share a run of the script are decided as if each had one of its own, and leave the same behind.
 func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	server := redistest.New(t)
 	for _, leases := range []bool{false, true} {

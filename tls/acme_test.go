@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/controlplane/certstore"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -30,6 +31,7 @@ func openIdle(t *testing.T, pool *pgxpool.Pool, file string) *ACME {
 }
 
 func TestOnlyChallengesForKnownNamesReadTheDatabase(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Gateway)
 	s := &Sources{ACME: openIdle(t, pool, "")}
@@ -49,6 +51,7 @@ func TestOnlyChallengesForKnownNamesReadTheDatabase(t *testing.T) {
 }
 
 func TestDamagedStorageDoesNotStopHandshakes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const name = "known.example"
 	ctx, pool, file := t.Context(), pgtest.New(t, migrations.Gateway), filepath.Join(t.TempDir(), "copy")
@@ -92,6 +95,7 @@ func TestWhenAnOrderIsDue(t *testing.T) {
 }
 
 func TestTenantsTakeTurnsAtOrdering(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Gateway)
 	a, names := openIdle(t, pool, ""), map[string]*managed{}

@@ -76,6 +76,7 @@ func offsetOf(it AckItem) (at int) {
 }
 
 func TestAcksOfOneLeaseAreDecidedTogether(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	l := w.lane("a")

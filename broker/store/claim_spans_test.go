@@ -79,6 +79,7 @@ func TestAClaimCompletesOnlyWholeLeasesOfItsQueueAndGroup(t *testing.T) {
 
 // The combiner repeats the claims of a bundle that has failed, which would drop what its earlier statements have committed.
 func TestAFailedStatementKeepsTheEarlierResultsOfItsBundle(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	j, ordered := w.newJobs(""), w.lane("ordered")

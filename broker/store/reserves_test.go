@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -11,6 +12,7 @@ import (
 // An update that is not HOT reads the row's old versions once for each unique index. Those of an open transaction cannot be
 // pruned, like those that a backup's snapshot keeps.
 func TestMostUpdatesStayHOTUnderASnapshot(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := worldOn(t, pgtest.New(t, migrations.Broker))
 	w.exec(`SELECT queen.provision(gen_random_uuid(), '{q}', '{p}', NULL, NULL) FROM generate_series(1, 60);

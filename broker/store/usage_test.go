@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // The sum is exact through pushes, deletions and folds, at every moment and at the end.
@@ -110,6 +112,7 @@ func TestFoldSkipsABusyTenant(t *testing.T) {
 }
 
 func TestUsageAnswersInInputOrder(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWriter(t)
 	w.push(w.segment(w.partition("q", "a"), "four"))

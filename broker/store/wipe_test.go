@@ -301,6 +301,7 @@ func TestAWipeGoesOnWhereItStopped(t *testing.T) {
 
 // A tenant that goes on during its wipe is one that begins anew: nothing of before comes back, and what is new works.
 func TestATenantThatWritesDuringItsWipeBeginsAnew(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	of := w.fill("tenant")

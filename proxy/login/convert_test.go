@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestTOTPSecretsAreEncryptedOnceOldGatewaysAreGone(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const secret = "JBSWY3DPEHPK3PXP"
 	pool, ctx := pgtest.New(t, migrations.Gateway), t.Context()
@@ -52,6 +54,7 @@ func TestTOTPSecretsAreEncryptedOnceOldGatewaysAreGone(t *testing.T) {
 }
 
 func TestStoredAddressesKeepWorking(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s, ctx := newService(t, pgtest.New(t, migrations.Gateway)), t.Context()
 	// The stored address after conversion, and the spellings that must find it. The first is how it is stored before.

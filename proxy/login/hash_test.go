@@ -8,10 +8,12 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestPasswordMatches(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	long := strings.Repeat("ü", 36)
 	old, err := bcrypt.GenerateFromPassword([]byte(long), bcrypt.MinCost)
@@ -81,6 +83,7 @@ func BenchmarkWrongPassword(b *testing.B) {
 }
 
 func TestPasswordsMatchInAnyUnicodeForm(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	const composed, decomposed, mixed = "été", "e\u0301te\u0301", "éte\u0301"
 	asTyped := func(password string) string { // as earlier releases hashed it

@@ -12,9 +12,12 @@ import (
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/coreos/go-oidc/v3/oidc/oidctest"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestWhichAddressesOfAProviderAreAccepted(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	must(t, err)

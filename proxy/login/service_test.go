@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
@@ -63,6 +64,7 @@ func TestLoginOverlappingAPasswordChangeFails(t *testing.T) {
 }
 
 func TestTablesStayBounded(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s, ctx := newService(t, pgtest.New(t, migrations.Gateway)), t.Context()
 	must(t, s.db.exec(ctx, `SELECT queengate.start_session(u, int4send(i), 'password', '', '', '1h'),
@@ -80,6 +82,7 @@ func TestTablesStayBounded(t *testing.T) {
 }
 
 func TestThrottlingEndsWhileAttemptsContinue(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	db, ctx := newStore(pgtest.New(t, migrations.Gateway)), t.Context()
 	throttled := func() bool {

@@ -101,6 +101,7 @@ func TestAdminPatchesChangeOnlyTheirFields(t *testing.T) {
 }
 
 func TestAdminKeyLifecycle(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

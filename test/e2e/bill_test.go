@@ -71,6 +71,7 @@ func redriveBegun(r redriveState) bool { return r.Progress.Moved > 0 }
 func redriveEnded(r redriveState) bool { return r.State != "running" }
 
 func TestTheBillEqualsTheClientsLedgerWithEveryFeature(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	q := shared(t).newStreamQuery(t, `{"monthly_msgs_quota":100000}`) // it has pushed and popped one message
 	c, op := q.cluster, shared(t).asOperator(t)
@@ -161,6 +162,7 @@ func TestTheBillEqualsTheClientsLedgerWithEveryFeature(t *testing.T) {
 }
 
 func TestARedriveReservesItsMonthlyQuota(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"monthly_msgs_quota":59}`)
 	app, op := c.asTenant(t), c.asOperator(t)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -155,6 +156,7 @@ func TestClientAgainstTheSystem(t *testing.T) {
 
 // TestClientUnderAPlan meets real refusals: one that time cures, and two that it does not.
 func TestClientUnderAPlan(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	cl := shared(t).newCluster(t, `{"max_req_per_sec":5,"req_burst":1,"max_payload_bytes":1000}`)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

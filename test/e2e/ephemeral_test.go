@@ -80,6 +80,7 @@ func TestEphemeralPlanLimits(t *testing.T) {
 }
 
 func TestEphemeralPopHoldsALongPollSlotUntilHangUp(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_parked_pops":1}`)
 	var poll sync.WaitGroup

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // The faults of Queen's proxy that nothing but the running system can show to be
@@ -66,6 +68,7 @@ func TestAReadKeyChangesNothing(t *testing.T) {
 
 // Who has no credential learns of no cluster whether it is there or how it fares.
 func TestWithoutACredentialNothingIsRevealed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := shared(t)
 	states := map[string]string{"no such cluster": "nobody-has-this-name", "the shared host": ""}
@@ -151,6 +154,7 @@ func TestPathsHaveOneMeaning(t *testing.T) {
 
 // Whatever makes a pop wait is seen by who counts the waiting. The cluster may park nothing at all.
 func TestEverySpellingOfWaitingIsCounted(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_parked_pops":0}`)
 	for query, want := range map[string][]int{

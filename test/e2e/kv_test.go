@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // kvCluster sends key-value requests through the gateway.
@@ -110,6 +112,7 @@ func TestKVPathRoutesKeepValuesExactly(t *testing.T) {
 }
 
 func TestKVLists(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := newKVCluster(t, "")
 	c.batch(kvOp("getMany", "", `"keys":["z","%b","y","%B"]`), kvPut("%b", "1"), kvPut("%B", "2"), kvPut(`%\u0000`, "3"), kvPut("a", "4")).

@@ -48,6 +48,7 @@ func TestRetainedBytesBlockAndRelease(t *testing.T) {
 // TestAnOverRateGroupDrains runs a consumer group at about three times its plan's request rate: its pops are told to
 // wait, its acks are not refused, and no lease expires.
 func TestAnOverRateGroupDrains(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
 	const partitions, each = 8, 5

@@ -28,6 +28,7 @@ func TestLoginNamesBadFields(t *testing.T) {
 }
 
 func TestLoginRevocationEndsCookieAndBearer(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	for request, body := range map[string]any{

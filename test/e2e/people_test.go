@@ -75,6 +75,7 @@ func TestPeopleAreRemovedEverywhere(t *testing.T) {
 }
 
 func TestPeopleKeepEverythingIfARemovalIsRefused(t *testing.T) {
+	testkit.SkipIfShort(t)
 	x := newTeam(t)
 	x.owner.ownKey(x.prod)
 	x.owner.want(409, "DELETE "+ownPeople+"/"+x.ownerEmail+"?revoke_keys=true", nil) // the last owner

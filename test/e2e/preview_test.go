@@ -164,6 +164,7 @@ func TestPreviewRespectsOverridesAndModesAndSavesNothing(t *testing.T) {
 }
 
 func TestTenantsFindOnlyTheirOwnRefusals(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, queues := op.newTenantOn(op.newPlan())

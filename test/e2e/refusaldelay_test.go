@@ -8,10 +8,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestTenantAndOperatorSeeDelayedRefusals(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	c := op.newCluster(t, `{"max_req_per_sec":1,"req_burst":100,"max_body_bytes":1000}`)

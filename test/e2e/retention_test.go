@@ -61,6 +61,7 @@ func TestConfigureWarnsWhenAnOmissionEndsRetention(t *testing.T) {
 }
 
 func TestAnEmptiedPartitionGivesWayAndKeepsItsOffsets(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_partitions_per_queue":1}`)
 	app := c.asTenant(t)

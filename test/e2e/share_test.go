@@ -6,9 +6,12 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestReadyMessagesNeedNoPollSlot(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_parked_pops":1}`)
 	var idle sync.WaitGroup
@@ -34,6 +37,7 @@ func TestReadyMessagesNeedNoPollSlot(t *testing.T) {
 }
 
 func TestProducersGetInBesideWorkers(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_req_per_sec":20,"req_burst":8}`)
 	var worker sync.WaitGroup

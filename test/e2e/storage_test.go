@@ -88,6 +88,7 @@ func TestTraceEventsPassWhilePushesAreBlocked(t *testing.T) {
 }
 
 func TestDeadLettersCountAsStorageAndNeverStopAConsumer(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_retained_bytes":20000}`)
 	app := c.asTenant(t)
@@ -121,6 +122,7 @@ func TestTheRetentionLimitBoundsTheDeduplicationWindow(t *testing.T) {
 }
 
 func TestEveryWayToCreateAGroupIsLimited(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_consumer_groups":1}`)
 	app := c.asTenant(t)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -83,6 +84,7 @@ func TestStreamRolesAndIsolation(t *testing.T) {
 }
 
 func TestStreamsObeyPlanLimits(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		limit, plan string

@@ -22,6 +22,7 @@ func (a adminClient) scopedToken(cluster, scope string) adminClient {
 const nightlySchedule = `{"queue": "orders", "cron": "0 3 1 1 *", "payload": {"report": 1}}`
 
 func TestScopedTokensAllowOnlyConfigurationRoutes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, app := op.newTenant()

@@ -69,6 +69,7 @@ func TestRequiredSecondFactorBlocksUntilEnrolment(t *testing.T) {
 }
 
 func TestRequiredSecondFactorExemptsOperators(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

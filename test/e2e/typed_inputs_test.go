@@ -41,6 +41,7 @@ func TestEveryStoredKVKeyHasAPath(t *testing.T) {
 }
 
 func TestFiltersTakeNamesInAnyCase(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()
@@ -64,6 +65,7 @@ func TestFiltersTakeNamesInAnyCase(t *testing.T) {
 }
 
 func TestRetentionPreviewDeletesNothing(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, `{}`)
 	c.push(t, items("q", "a", "t", 3))
@@ -79,6 +81,7 @@ func TestRetentionPreviewDeletesNothing(t *testing.T) {
 }
 
 func TestAdminAPIReadsWhatWasMeant(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestUsageOutlivesItsTenant(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	s := shared(t)
 	op := s.asOperator(t)

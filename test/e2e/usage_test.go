@@ -92,6 +92,7 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 }
 
 func TestARaisedMonthlyQuotaWarnsAgain(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
 	for _, allowance := range []int{10, 20} {
