@@ -347,7 +347,7 @@ func TestTheTenantWithTheFewestRunningAttemptsGoesFirst(t *testing.T) {
 	if d := w.claim(); d == nil || d.Webhook != quiet.id {
 		t.Error("a tenant's second attempt starts before another tenant's first")
 	}
-	if w.claim() == nil || w.claim() == nil {
+	if first := w.claim() == nil; first || w.claim() == nil {
 		t.Error("a tenant without competition cannot run all its webhooks")
 	}
 }
