@@ -149,12 +149,13 @@ const (
 
 // endBodyTurn ends a turn. After a slow scan it ends it later, without delaying the request, to charge for the other passes.
 func endBodyTurn(turn *fair.Turn[uuid.UUID], size int, began time.Time) {
-	passes := time.Duration(bodyPasses)
+	passes := bodyPasses
 	if size >= hugeBody {
 		passes = hugeBodyPasses
 	}
-	if took := time.Since(began); passes*took >= fair.SlowAfter {
-		time.AfterFunc((passes-1)*took, turn.End)
+	scan := time.Since(began)
+	if total := time.Duration(passes) * scan; total >= fair.SlowAfter {
+		time.AfterFunc(total-scan, turn.End)
 		return
 	}
 	turn.End()

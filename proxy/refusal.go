@@ -24,7 +24,7 @@ import (
 const headerDelayed = "X-Queen-Refusal-Delay"
 
 // longestHolds is the longest delay, as a multiple of Config.RefusalHold.
-const longestHolds = fair.MaxRefusalDelay / time.Second
+const longestHolds = int(fair.MaxRefusalDelay / time.Second)
 
 // refuse responds with e and finishes the exchange.
 func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
@@ -58,7 +58,7 @@ func retryTime(code wire.Code, retryAfter time.Duration) time.Duration {
 // retryAfter does, so a client that obeys Retry-After loses no time.
 func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryAfter time.Duration) time.Duration {
 	cost := fair.RefusalCost(min(int64(bodyBytes), g.cfg.MaxBodyBytes), closes || ex.firstOnConn)
-	longest := longestHolds * min(g.cfg.RefusalHold, time.Duration(cost)*g.cfg.RefusalHold-ex.pause)
+	longest := time.Duration(longestHolds) * min(g.cfg.RefusalHold, time.Duration(cost)*g.cfg.RefusalHold-ex.pause)
 	switch {
 	case longest <= 0:
 		return 0

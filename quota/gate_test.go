@@ -122,9 +122,9 @@ func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 			t.Fatalf("refusal %d is delayed by %v", i, delay)
 		}
 	}
-	for i := range time.Duration(3) {
-		if delay := g.DelayRefusal(c, 1, time.Hour, start); delay != (i+1)*unit {
-			t.Fatalf("delay %v, want %v", delay, (i+1)*unit)
+	for i := range 3 {
+		if delay, want := g.DelayRefusal(c, 1, time.Hour, start), time.Duration(i+1)*unit; delay != want {
+			t.Fatalf("delay %v, want %v", delay, want)
 		}
 	}
 	if delay := g.DelayRefusal(c, 1, unit, start); delay != unit {

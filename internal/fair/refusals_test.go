@@ -11,8 +11,8 @@ func TestLongDelaysEndInSmallGroups(t *testing.T) {
 	begin := time.Now()
 	b.Charge(2*RefusalBurst, RefusalRate, begin)
 	ends := map[time.Duration]int{}
-	for i := range time.Duration(4000) {
-		since := i * time.Microsecond
+	for i := range 4000 {
+		since := time.Duration(i) * time.Microsecond
 		delay := b.Charge(1, RefusalRate, begin.Add(since))
 		if delay < time.Second || delay > MaxRefusalDelay {
 			t.Fatalf("delay %v, want one to four seconds", delay)
