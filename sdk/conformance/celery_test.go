@@ -26,6 +26,15 @@ func TestCeleryWrites(t *testing.T) {
 	app.unittest("writes.Writes.quick")
 }
 
+// TestCeleryGroups checks that the tasks of a group share requests, and that a caller learns of each task that was not stored.
+func TestCeleryGroups(t *testing.T) {
+	t.Parallel()
+	server := newServer(t)
+	app := newCeleryApp(t, server, server.newKey(t, fields{"max_payload_bytes": 20_000}))
+	app.allowFaults()
+	app.unittest("groups")
+}
+
 // celeryApp is the application in testdata/celery, on one cluster.
 type celeryApp struct {
 	*testing.T

@@ -44,6 +44,9 @@ func (f *scriptedFault) apply(x *exchange, forward func()) {
 	case f.kind == "late" && n == 1:
 		f.late.Store(new(*x))
 		hit()
+	case f.kind == "slow":
+		forward()
+		time.Sleep(100 * time.Millisecond)
 	case f.kind == "cut":
 		hit()
 	default:

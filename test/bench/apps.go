@@ -59,6 +59,10 @@ var celeryLoads = []appLoad{
 	{name: "lone", what: "Celery tasks sent by one thread", mode: "push", concurrency: 1},
 	{name: "noop", what: "Celery tasks that do nothing", mode: "work", concurrency: 4},
 	{name: "results", what: "Celery tasks that only store a result", mode: "work", concurrency: 4, results: true},
+	{name: "far-lone", what: "Celery tasks sent by one thread, 20 ms away", mode: "push", concurrency: 1, far: true},
+	{name: "far-group", what: "Celery groups of 60 sent by one thread, 20 ms away", mode: "group", concurrency: 1, far: true},
+	{name: "far-noop", what: "Celery tasks that do nothing, 20 ms away", mode: "work", concurrency: 4, far: true},
+	{name: "far-results", what: "Celery tasks that only store a result, 20 ms away", mode: "work", concurrency: 4, far: true, results: true},
 }
 
 // apps measures the programs of the SDKs' guides beside the same programs on River, BullMQ and Dramatiq, and a Celery
@@ -99,14 +103,14 @@ func (w *world) apps() group {
 }
 
 func (w *world) addCeleryCases(g *group) {
-	celery := appLanguage{name: "celery", peer: "redis", command: []string{"scripts/python.sh", appsFolder + "/celery_app.py"}, rate: 1000}
+	celery := appLanguage{"celery", "redis", []string{"scripts/python.sh", appsFolder + "/celery_app.py"}, 1000, map[string]float64{"far-group": 3}}
 	for _, load := range celeryLoads {
 		ours := "celery-" + load.name
 		peers := ours + "-" + celery.peer
 		g.cases = append(g.cases,
 			kase{ours, load.what, appCase{w, celery, load, "queengate"}.run},
 			kase{peers, "the same on " + celery.peer, appCase{w, celery, load, celery.peer}.run})
-		g.ratios = append(g.ratios, ratio{ours + " / " + celery.peer, ours, peers, 1, 0})
+		g.ratios = append(g.ratios, ratio{ours + " / " + celery.peer, ours, peers, max(1, celery.floors[load.name]), 0})
 		g.bounds = append(g.bounds, bound{ours + ": charged requests per task", ours, func(s sample) float64 { return s.requests }, 0, 0})
 	}
 }
@@ -154,25 +158,37 @@ func (c appCase) server(ctx context.Context, queue string) (s appServer, err err
 		}
 		return s, nil
 	default:
-		return startDurableRedis(ctx, filepath.Join(filepath.Dir(c.w.data), queue))
+		certs := ""
+		if c.lang.name == "celery" && c.load.far {
+			certs = filepath.Dir(c.w.up.Credentials.CAFile)
+		}
+		return startDurableRedis(ctx, filepath.Join(filepath.Dir(c.w.data), queue), certs)
 	}
 }
 
 // startDurableRedis starts a Redis that syncs each write to disk before it responds, as PostgreSQL does.
-func startDurableRedis(ctx context.Context, dir string) (appServer, error) {
+// It uses TLS if certs names the folder of the gateway's certificate.
+func startDurableRedis(ctx context.Context, dir, certs string) (appServer, error) {
 	bin, binErr := program("redis-server")
 	address, addrErr := freeAddress()
 	if err := errors.Join(binErr, addrErr, os.Mkdir(dir, 0o700)); err != nil {
 		return appServer{}, err
 	}
 	host, port, _ := strings.Cut(address, ":")
-	redis, err := startChild(exec.CommandContext(ctx, bin, "--bind", host, "--port", port, "--dir", dir, "--save", "",
-		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"), dir)
+	listen, format := []string{"--port", port}, "redis://127.0.0.1:%v"
+	if certs != "" {
+		listen, format = []string{
+			"--port", "0", "--tls-port", port, "--tls-auth-clients", "no",
+			"--tls-cert-file", filepath.Join(certs, "localhost.pem"), "--tls-key-file", filepath.Join(certs, "localhost.key"),
+		}, "rediss://localhost:%v?ssl_cert_reqs=required"
+	}
+	redis, err := startChild(exec.CommandContext(ctx, bin, append(listen, "--bind", host, "--dir", dir, "--save", "",
+		"--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")...), dir)
 	if err != nil {
 		return appServer{}, err
 	}
-	through := func(port int) string { return fmt.Sprint("redis://127.0.0.1:", port) }
-	return appServer{"tcp", address, "redis://" + address, through, redis.stop}, reached(ctx, redis, "tcp", address)
+	through := func(port int) string { return fmt.Sprintf(format, port) }
+	return appServer{"tcp", address, fmt.Sprintf(format, port), through, redis.stop}, reached(ctx, redis, "tcp", address)
 }
 
 func (c appCase) run(ctx context.Context, d time.Duration) (s sample, err error) {
@@ -214,7 +230,7 @@ func (c appCase) fill(ctx context.Context, in appInput, d time.Duration) (jobs i
 	case c.load.partitions > 0:
 		rate *= 6
 	case c.load.far:
-		rate = 2500
+		rate = min(2500, rate)
 	case c.load.handlerMs > 0:
 		rate = min(rate, c.load.concurrency*1000/c.load.handlerMs)
 	}

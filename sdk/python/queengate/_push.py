@@ -156,8 +156,9 @@ def _push_error(results: Sequence[PushResult], summary: str) -> PushError:
 class Pusher:
     """Sends items in order, in requests that the plan accepts."""
 
-    def __init__(self, transport: Transport, max_items: int, *, isolate_invalid: bool) -> None:
+    def __init__(self, transport: Transport, max_items: int, *, isolate_invalid: bool, stop_at_failure: bool = False) -> None:
         self.max_items = max_items
+        self._stop_at_failure = stop_at_failure  # also if it is one item's fault
         self._transport = transport
         self._isolate_invalid = isolate_invalid
 
@@ -182,7 +183,7 @@ class Pusher:
                 chunk = chunk[:_MAX_DELAYED_ITEMS] if chunk[0].delayed else list(takewhile(lambda i: not i.delayed, chunk))
             sent = await send_items(self._transport, chunk, retry or self._transport.retry())
             error = next((result.error for result in sent if result.error), None)
-            if error and self._splits_on(error):
+            if error and self._splits_on(error) and not (self._stop_at_failure and len(chunk) == 1):
                 if len(chunk) > 1 and error.outcome == "none" and all(result.error for result in sent):
                     size = (len(chunk) + 1) // 2
                     if error.limit and error.limit.name in ("batch", "msgs", "key_msgs"):

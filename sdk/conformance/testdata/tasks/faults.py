@@ -27,6 +27,7 @@ def fault(kind: str, pattern: str, method: str = "POST") -> Iterator[Callable[[]
     These affect all of them:
       mute     Like lost.
       limited  Like 429.
+      slow     Their responses are 100 ms late.
       cut      They get no response, and never reach the server.
       hold     They wait for the end of the block.
     """

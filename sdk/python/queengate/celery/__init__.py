@@ -10,6 +10,7 @@ from celery.signals import worker_init
 from kombu.transport import TRANSPORT_ALIASES
 
 from ._backend import Backend
+from ._batch import batch_groups
 from ._transport import Transport
 
 __all__ = ["Backend", "Transport"]
@@ -24,3 +25,4 @@ def _extend_worker(sender: Any, **_: object) -> None:
 TRANSPORT_ALIASES["queengate"] = "queengate.celery:Transport"
 BACKEND_ALIASES["queengate"] = "queengate.celery:Backend"
 worker_init.connect(_extend_worker)
+batch_groups()

@@ -6,6 +6,7 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
+from celery import signals
 from celery._state import get_current_worker_task
 from kombu.exceptions import OperationalError
 from kombu.transport import virtual
@@ -13,6 +14,7 @@ from kombu.transport import virtual
 from .._errors import Later, Reject
 from .._push import new_id
 from . import _admin, _broadcast, _delays
+from ._batch import PublishBatch
 from ._client import Client
 from ._consumers import Consumers
 from ._envelope import Envelope
@@ -60,16 +62,28 @@ class Channel(RoutingChannel):
 
     # Publishing
 
-    def basic_publish(self, message: Envelope, exchange: str, routing_key: str, **_: Any) -> None:
+    @property
+    def supports_batch_publish(self) -> bool:
+        """In a batch, these signals would report a task as sent before it is stored."""
+        return not (signals.after_task_publish.receivers or signals.task_sent.receivers)
+
+    def create_publish_batch(self, max_size: int) -> PublishBatch:
+        return PublishBatch(self, self._sender(), max_size)
+
+    def basic_publish(self, message: Envelope, exchange: str, routing_key: str, batch: PublishBatch | None = None,
+                      **_: Any) -> None:
         message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
+        if batch and (exchange and self.is_internal(exchange) or message["headers"].get("eta")):
+            batch.flush()  # the message goes alone, and an event must not report a task that is not stored
+            batch = None
         if not exchange:
-            self._put(routing_key, message)
+            self._put(routing_key, message, batch)
         elif self.carries_events(exchange):
             self._publish_event(message, exchange, routing_key)
         elif self.is_internal(exchange):
             self.shared.run(_broadcast.publish, self.shared, exchange, message)
         else:
-            self._route(message, exchange, routing_key)
+            self._route(message, exchange, routing_key, batch)
 
     def _publish_event(self, message: Envelope, exchange: str, routing_key: str) -> None:
         if self._options.events:
@@ -77,7 +91,7 @@ class Channel(RoutingChannel):
         elif not routing_key.startswith("worker."):  # every worker sends those unasked
             warn_once(_EVENTS_OFF)
 
-    def _route(self, message: Envelope, exchange: str, routing_key: str) -> None:
+    def _route(self, message: Envelope, exchange: str, routing_key: str, batch: PublishBatch | None) -> None:
         queues = self.task_queues(exchange, routing_key)
         if self.typeof(exchange).type == "fanout":
             self.shared.run(_broadcast.publish, self.shared, exchange, message)
@@ -85,20 +99,26 @@ class Channel(RoutingChannel):
             raise OperationalError(f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}; "
                                    "add one to task_queues in this process, or pass queue=")
         for queue in queues:
-            self._put(queue, message)
+            self._put(queue, message, batch)
 
-    def _put(self, queue: str, message: Envelope) -> None:
-        client = self.shared.for_workers() if get_current_worker_task() else self.shared
-        client.run(self._push, client, queue, message)
+    def _sender(self) -> Client:
+        return self.shared.for_workers() if get_current_worker_task() else self.shared
 
-    async def _push(self, client: Client, name: str, message: Envelope) -> None:
+    def _put(self, queue: str, message: Envelope, batch: PublishBatch | None) -> None:
         if message["properties"].get("priority"):
             warn_once(f"a task's priority has no effect: {NO_PRIORITIES}")
-        headers, queue = message["headers"], client.queue(name)
+        headers, client = message["headers"], self._sender()
         job_id = f"{headers.get('id', 'message')}/{new_id()}"  # a retry repeats the task id, but is no duplicate
-        partition = headers.get("queengate_partition")
+        partition = None if (value := headers.get("queengate_partition")) is None else str(value)
+        if batch:
+            batch.add(queue, message, job_id, partition)
+        else:
+            client.run(self._push, client, queue, message, job_id, partition)
+
+    async def _push(self, client: Client, name: str, message: Envelope, job_id: str, partition: str | None) -> None:
+        queue = client.queue(name)
         await client.queues.ensure(queue)
-        await _delays.push(queue, self.shared.horizon, message, job_id, None if partition is None else str(partition))
+        await _delays.push(queue, self.shared.horizon, message, job_id, partition)
 
     # Queues
 

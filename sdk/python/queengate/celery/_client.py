@@ -4,7 +4,8 @@ import asyncio
 import atexit
 import functools
 import ssl
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar
 
 from kombu.exceptions import OperationalError
@@ -29,6 +30,19 @@ R = TypeVar("R")
 
 BROADCAST = "celery.broadcast"
 OUTAGE_SECONDS = 600  # for which the SDK keeps a lease
+
+
+@contextmanager
+def operational_errors() -> Iterator[None]:
+    """Turns the SDK's errors into the one that Celery applications catch.
+
+    kombu does not retry that one. It would first close the connection, which releases the running tasks, and then store a
+    message whose response was lost a second time.
+    """
+    try:
+        yield
+    except QueengateError as error:
+        raise OperationalError(str(error)) from error
 
 
 class Client:
@@ -64,15 +78,9 @@ class Client:
         return self._sdk.queue(name, decode=decode, encode=encode)
 
     def run(self, work: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Waits for work on the loop.
-
-        Failures become the error that Celery applications catch. kombu does not retry that one. It would first close the
-        connection, which releases the running tasks, and then store a message whose response was lost a second time.
-        """
-        try:
+        """Waits for work on the loop."""
+        with operational_errors():
             return self.loop.run(lambda: work(*args, **kwargs))
-        except QueengateError as error:
-            raise OperationalError(str(error)) from error
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         """Starts a task that is cancelled when the process exits. Call it on the loop."""

@@ -23,7 +23,8 @@ class Transport(virtual.Transport):
     driver_type = driver_name = "queengate"
     can_parse_url = True
     connection_errors = (*virtual.Transport.connection_errors, ConnectionError)
-    implements = virtual.Transport.implements.extend(asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"]))
+    implements = virtual.Transport.implements.extend(asynchronous=True, batch_publish=True,
+                                                     exchange_type=frozenset(["direct", "topic", "fanout"]))
 
     def __init__(self, client: Any, **kwargs: Any) -> None:
         super().__init__(client, **kwargs)

@@ -9,7 +9,7 @@ import threading
 import traceback
 from typing import Any
 
-from celery import Celery
+from celery import Celery, group
 
 config = json.loads(sys.stdin.readline())
 processes = multiprocessing.get_context("fork")
@@ -25,9 +25,9 @@ app = Celery(broker=url, backend=url if config["results"] else None)
 app.conf.task_default_queue = config["queue"]
 
 
-def count() -> None:
+def count(tasks: int = 1) -> None:
     with done.get_lock():
-        done.value += 1
+        done.value += tasks
 
 
 @app.task
@@ -38,8 +38,11 @@ def handle(event: dict[str, Any]) -> None:
 def push_forever() -> None:
     try:
         while True:
-            handle.delay(random.choice(config["payloads"]))
-            count()
+            if config["mode"] == "group":
+                count(len(group(handle.s(payload) for payload in random.sample(config["payloads"], 60))()))
+            else:
+                handle.delay(random.choice(config["payloads"]))
+                count()
     except Exception:
         traceback.print_exc()
         os._exit(1)
