@@ -25,3 +25,22 @@ test('preview a plan change, save it and look up the refusal', async ({ operator
   await operator.open('admin/refusals', { id });
   await expect(operator.main).toContainText('payload_too_large');
 });
+
+test('the plan page says when refusals are delayed', async ({ ui }) => {
+  await ui.open('limits');
+  await expect(ui.main).toContainText('Plan:');
+  await expect(ui.main).not.toContainText('Refusals are being delayed');
+  // A real flood takes over 10,000 requests. test/e2e checks that one sets these two fields.
+  await ui.page.route('**/api/console/limits*', async (route) => {
+    const response = await route.fetch();
+    const delayed = { delayed_refusals: 1234, last_delayed_at: new Date().toISOString() };
+    await route.fulfill({ response, json: { ...((await response.json()) as object), ...delayed } });
+  });
+  await ui.page.reload();
+  await expect(ui.main).toContainText('Refusals are being delayed (1,234 so far)');
+});
+
+test('the keys page says how precise the last use is', async ({ ui }) => {
+  await ui.open('keys');
+  await expect(ui.main).toContainText('up to 15 minutes after its “Last used” time');
+});
