@@ -102,7 +102,7 @@ func TestAFailedStatementKeepsTheEarlierResultsOfItsBundle(t *testing.T) {
 func TestCompletingAndClaimingStaysCheapUnderASnapshot(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newUnusedWorld(t)
 	j, conn := w.newJobs(""), w.connect()
 	const rounds, pops = 200, 32
 	for range rounds * pops / 400 {

@@ -82,7 +82,7 @@ func TestIdlePollsOfManyTenantsTakeFewRows(t *testing.T) {
 
 func TestRecentBacklogsDueReadsNoIdleTenant(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newUnusedWorld(t)
 	pushed, sought, pending := uuid.New(), uuid.New(), uuid.New()
 	w.exec("INSERT INTO queen.tenants (tenant_id) VALUES ($1), ($2), ($3)", pushed, sought, pending)
 	w.exec("INSERT INTO queen.tenants (tenant_id, queue_count) SELECT gen_random_uuid(), 1 FROM generate_series(1, 2000)")

@@ -147,7 +147,7 @@ func (w *world) buffersOf(r jobRead) (buffers float64) {
 func TestJobListsDoNotReadTheBacklog(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newUnusedWorld(t)
 	for _, r := range w.failingQueue(1) {
 		if n := w.buffersOf(r); n > 250 { // the spans fill more than 300
 			t.Errorf("%s: %v buffers", r.name, n)
@@ -158,7 +158,7 @@ func TestJobListsDoNotReadTheBacklog(t *testing.T) {
 func TestAPageOfDelayedJobsDoesNotReadTheOthers(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newUnusedWorld(t)
 	large, small := w.timerPartition(w.tenant, "large"), w.timerPartition(w.tenant, "small")
 	w.exec(`INSERT INTO queen.timers SELECT $1, gen_random_uuid(), CASE WHEN n <= 9990 THEN $2::bigint ELSE $3 END, now() + n * interval '1 min', now(), now(),
     1000, 0, 'timed', md5(n::text), 'id', '', convert_to(repeat('1', 1000), 'UTF8') FROM generate_series(1, 10000) n`, w.tenant, large.ID, small.ID)

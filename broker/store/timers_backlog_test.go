@@ -99,7 +99,7 @@ func (w *world) timerBacklog(n int) []jobRead {
 func TestTimerStatementsDoNotReadABacklog(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newUnusedWorld(t)
 	reads := w.timerBacklog(25_000)
 	for _, statistics := range []string{"none", "current"} {
 		for _, r := range reads {

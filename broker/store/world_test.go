@@ -12,6 +12,7 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -35,6 +36,12 @@ type lane struct {
 func newWorld(t testing.TB, opts ...Option) *world {
 	t.Helper()
 	return worldOn(t, pgtest.Reused(t), opts...)
+}
+
+// newUnusedWorld is for tests that count buffers. The deleted rows of a reused database would add to the count.
+func newUnusedWorld(t testing.TB, opts ...Option) *world {
+	t.Helper()
+	return worldOn(t, pgtest.New(t, migrations.Broker), opts...)
 }
 
 func worldOn(t testing.TB, pool *pgxpool.Pool, opts ...Option) *world {
