@@ -98,7 +98,8 @@ DECLARE
 BEGIN
     WITH running AS MATERIALIZED (
         SELECT c.tenant_id, count(*) AS attempts FROM queengate.webhooks w JOIN queengate.clusters c ON c.id = w.cluster_id
-        WHERE w.leased_until > now() GROUP BY c.tenant_id)
+        WHERE w.leased_until > now() AND w.id IN (SELECT d.webhook_id FROM queengate.webhook_deliveries d WHERE d.next_attempt_at <= now())
+        GROUP BY c.tenant_id)
     SELECT w.id INTO v_webhook FROM queengate.webhooks w
     LEFT JOIN (queengate.clusters c JOIN running r ON r.tenant_id = c.tenant_id) ON c.id = w.cluster_id
     WHERE w.active AND w.leased_until <= now() AND w.paused_until <= now()
