@@ -32,7 +32,8 @@ func (a *API) saveRecordings(ctx context.Context) {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastFlushTimeout)
 	defer cancel()
-	if err := errors.Join(a.saveKeyUse(ctx), a.refusals.Flush(ctx), a.demand.Flush(ctx, time.Now())); err != nil {
+	// The polls of idle clusters go last: there may be more of them than the time allows.
+	if err := errors.Join(a.saveKeyUse(ctx), a.refusals.Flush(ctx), flushDemand(ctx), a.demand.Flush(ctx, time.Now())); err != nil {
 		a.opts.Log.Warn("cannot save the last key use, refusals and demand; lookups and previews will miss them", "err", err)
 	}
 }
