@@ -111,6 +111,9 @@ func (b *Broker) livez(x *httpapi.Exchange) error {
 	reason := lineage.Reason(x.Ctx.Request.Header.Peek(lineage.Header))
 	if verdict := b.copies.Announce(b.verifier.Lineage(&x.Ctx.Request.Header, x.Begin), reason); verdict != lineage.Unknown {
 		x.Ctx.Response.Header.Set(lineage.Header, string(verdict))
+		if verdict == lineage.Accepted && reason != lineage.Starting { // a gateway that keeps failing to start serves no worker
+			b.heartbeat.Contact.HeardGateway(x.Begin)
+		}
 	}
 	if b.offerMultiplexing(x.Ctx) {
 		return nil

@@ -155,6 +155,7 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		}
 		return b.pointToGateway(h, missing)
 	}
+	b.noteConsumer(x)
 	if !borrowsBody(x.Route.Op) {
 		x.OwnBody()
 	}
@@ -180,6 +181,17 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		return httpapi.HandleWithShadowLimits(x, b.server.handlers[x.Route.Op])
 	}
 	return b.server.handlers[x.Route.Op](x)
+}
+
+// noteConsumer records that a worker has reached this broker, which keeps leases running out.
+func (b *Broker) noteConsumer(x *httpapi.Exchange) {
+	switch {
+	case x.Route.Class != wire.ClassConsume:
+	case x.Caller.HasLineage:
+		b.heartbeat.Contact.HeardGateway(x.Begin)
+	default:
+		b.heartbeat.Contact.HeardDirectClient(x.Begin)
+	}
 }
 
 // borrowsBody reports whether a route reads its body in the server's buffer, to save a copy of every message. Its handler must

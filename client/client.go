@@ -101,6 +101,7 @@ type shared struct {
 
 	generalSlots, leaseSlots slots
 	lastOutageReport         atomic.Pointer[time.Time]
+	lastGatewayDown          atomic.Pointer[time.Time]
 	leaseRetryLogged         cooldown // see logRetry
 
 	urlWorks    atomic.Bool // a request has succeeded

@@ -5,9 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/queengate/queengate/wire"
@@ -35,8 +38,9 @@ type Error struct {
 
 	Attempts int // requests sent for this call
 
-	cause  error
-	outage bool // a proxy has refused in place of a server that has answered before
+	cause   error
+	network bool // cause is an error of the HTTP client
+	outage  bool // a proxy has refused in place of a server that has answered before
 }
 
 // Error returns what failed and why, in one line.
@@ -150,6 +154,17 @@ func (e *Error) fromProxy() bool {
 	}
 	return e.Code == "" && e.RequestID == ""
 }
+
+// gatewayDown reports whether the gateway's host or proxy has said that it is not running. A TCP balancer does so by closing the
+// connection. A timeout or a failed DNS lookup does not count, because this client may be the one that is cut off.
+func (e *Error) gatewayDown() bool {
+	if e.Status != 0 {
+		return e.Status >= http.StatusBadGateway && e.Status <= http.StatusGatewayTimeout && e.fromProxy()
+	}
+	return e.network && slices.ContainsFunc(connectionEnded, func(target error) bool { return errors.Is(e.cause, target) })
+}
+
+var connectionEnded = []error{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF, io.ErrUnexpectedEOF}
 
 // maxRetryAfter is beyond what anybody means by Retry-After; more would overflow a duration in the end.
 const maxRetryAfter = 366 * 24 * time.Hour

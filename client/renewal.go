@@ -13,7 +13,7 @@ import (
 func (d *delivery) term() leaseTerm {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return leaseTerm{d.o.Lease, d.expiry}
+	return leaseTerm{d.o.Lease, d.expiry, d.messages[0].Unordered, d.polling}
 }
 
 func (d *delivery) leaseLeft() time.Duration { return d.c.underLease(d.term()).leaseLeft() }

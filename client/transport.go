@@ -88,7 +88,7 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			return r, nil
 		}
 		e.Attempts = attempts
-		c.noteOutage(e.Code)
+		c.noteFailure(e)
 		if unsure = unsure || e.Outcome != wire.OutcomeNone; unsure {
 			e.Outcome = wire.OutcomeUnknown
 		}
@@ -118,13 +118,13 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			other := c.endpoints.failed(at)
 			faults.add()
 			_, untrusted := errors.AsType[*tls.CertificateVerificationError](e) // waiting does not fix that
-			if unsure && !k.mayRepeat() || c.retry.givesUp(faults, k.method == http.MethodGet || untrusted) && c.leaseLeft() <= 0 {
+			if unsure && !k.mayRepeat() || c.retry.givesUp(faults, k.method == http.MethodGet || untrusted) && c.retryLeft(k, e) <= 0 {
 				return nil, e
 			}
 			if other {
 				continue
 			}
-			if c.retry.tooLong(e.RetryAfter) && c.leaseLeft() <= 0 {
+			if c.retry.tooLong(e.RetryAfter) && c.retryLeft(k, e) <= 0 {
 				return nil, e
 			}
 			pause = c.pauseAfter(faults.count, e)
@@ -276,7 +276,7 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte)
 
 	sender := c.http.Load()
 	broken := func(err error) *Error {
-		e := &Error{Outcome: wire.OutcomeUnknown, cause: err}
+		e := &Error{Outcome: wire.OutcomeUnknown, cause: err, network: true}
 		if asked.Load() && !connected.Load() {
 			e.Outcome = wire.OutcomeNone
 		}

@@ -35,9 +35,13 @@ func needsHeartbeat(ctx context.Context) context.Context {
 // ends. It is for the broker's own use.
 func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) error) {
 	s.heartbeat.Store(h)
+	h.Contact.HeardGateway(time.Now())
 	return func(ctx context.Context) error {
 		defer s.heartbeat.CompareAndSwap(h, nil)
 		for range wait.NowAndEvery(ctx, lease.HeartbeatInterval) {
+			if h.Suspended() {
+				continue
+			}
 			if err := s.heartbeatFromPool(ctx, h); err != nil && ctx.Err() == nil {
 				h.Log.Debug("cannot write the heartbeat; will retry", "err", err)
 			}

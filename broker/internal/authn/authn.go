@@ -25,6 +25,7 @@ type Identity struct {
 	access           wire.Access
 	Caps             store.Caps
 	WithholdPayloads bool
+	HasLineage       bool // as the tokens of gateways that announce themselves do
 }
 
 // Config selects how callers are authenticated.
@@ -112,7 +113,7 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	}
 	return Identity{
 		Tenant: claims.Tenant, Cluster: claims.Cluster, Subject: claims.Subject, access: claims.Access,
-		Caps: capsOf(&claims), WithholdPayloads: claims.WithholdPayloads,
+		Caps: capsOf(&claims), WithholdPayloads: claims.WithholdPayloads, HasLineage: claims.Lineage != "",
 	}, nil
 }
 

@@ -15,8 +15,8 @@ const (
 	maxHeartbeatAge = 3 * time.Second
 	// minOutage is how long all brokers' heartbeats must be missing to count as an outage.
 	minOutage = 5 * time.Second
-	// maxDiskFull is how long a full disk keeps leases from ending. The SDKs wait no longer.
-	maxDiskFull = 10 * time.Minute
+	// maxOutage is how long a full disk or missing gateways keep leases from ending. The SDKs wait no longer.
+	maxOutage = 10 * time.Minute
 )
 
 // Heartbeat records in the database that a broker can write to it. The first heartbeat after an outage of the cell extends the
@@ -28,6 +28,7 @@ type Heartbeat struct {
 	// BehindGateways makes the time before the broker's start count as an outage, because gateways keep workers waiting meanwhile.
 	// Otherwise the workers may have stopped with the broker, and a program that always runs briefly would never see a lease end.
 	BehindGateways bool
+	Contact        Contact
 
 	tried     atomic.Bool
 	fullSince atomic.Pointer[time.Time]
@@ -38,6 +39,9 @@ type heartbeatTimes struct {
 	sent    time.Time // on the local clock
 	written time.Time // on the database's clock
 }
+
+// Suspended reports whether to skip the regular heartbeat, because no worker can renew a lease through this broker.
+func (h *Heartbeat) Suspended() bool { return h.BehindGateways && h.Contact.Lost(time.Now()) }
 
 // Stale reports whether an outage may have passed since the last heartbeat.
 func (h *Heartbeat) Stale() bool {
@@ -104,7 +108,7 @@ func (h *Heartbeat) confirmsOutage(previous *heartbeatTimes) bool {
 	return time.Since(previous.sent) > minOutage
 }
 
-// diskRecentlyFilled reports whether the disk is full, and has been for less than maxDiskFull.
+// diskRecentlyFilled reports whether the disk is full, and has been for less than maxOutage.
 func (h *Heartbeat) diskRecentlyFilled() bool {
 	if !h.DiskFull() {
 		h.fullSince.Store(nil)
@@ -114,5 +118,5 @@ func (h *Heartbeat) diskRecentlyFilled() bool {
 	if since == nil {
 		h.fullSince.Store(new(time.Now()))
 	}
-	return since == nil || time.Since(*since) < maxDiskFull
+	return since == nil || time.Since(*since) < maxOutage
 }

@@ -89,11 +89,12 @@ async def pop(transport: Transport, target: str, wait: float, retry: Retry) -> d
             raise error
 
 
-def lease_retry(transport: Transport, leases: Iterable[Lease], retried: Retried = TRANSIENT) -> Retry:
+def lease_retry(transport: Transport, leases: Iterable[Lease], retried: Retried = TRANSIENT, *, commit: bool = False) -> Retry:
     """Returns the budget of an ack, a renewal or a commit. It follows the first of its leases that a consumer holds."""
     for lease in leases:
         if lease.length and lease.held:
-            return transport.retry(retried, lease.warn_of_retry, LeaseTerm(lease.length, lease.expiry, transport.outages))
+            term = LeaseTerm(lease.length, lease.expiry, transport.outages, lease.unordered, None if commit else lease.stopping)
+            return transport.retry(retried, lease.warn_of_retry, term)
     return transport.retry(retried)
 
 

@@ -27,6 +27,7 @@ class Lease:
 
     def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None, age: float = 0) -> None:
         self.messages = messages
+        self.unordered = bool(messages[0].get("unordered"))
         self.length = length
         self.warn_of_retry = warn_of_retry
         self.expiry = now() + length
@@ -44,6 +45,7 @@ class Lease:
         self._handled = 0
         self._request_failed = False  # so the server may have completed more than `acked`
         self._close_callbacks: list[Callable[[], object]] = []
+        self._stop_checks: list[Callable[[], bool]] = []
 
     @property
     def live(self) -> bool:
@@ -80,6 +82,13 @@ class Lease:
 
     def note_unknown_ack(self) -> None:
         self.ack_unknown = True
+
+    def add_stop_check(self, check: Callable[[], bool]) -> None:
+        """Adds a function that reports a shutdown, during which acks do not wait for a gateway to return."""
+        self._stop_checks.append(check)
+
+    def stopping(self) -> bool:
+        return any(check() for check in self._stop_checks)
 
     def on_close(self, callback: Callable[[], object]) -> None:
         """Adds a function to call when the consumer has lost the lease, or its last ack has succeeded or failed for good."""

@@ -26,21 +26,26 @@ class Renewals:
         self._shareable: dict[Lease, _Request | None] = {}  # with the last request that named it
         self._alone_until = 0.0
 
-    async def keep(self, lease: Lease) -> None:
-        """Returns when a lease has ended or cannot be kept. In the second case it is still marked as held."""
-        sub = self._sub
-        if lease.messages[0].get("unordered"):
+    async def keep(self, lease: Lease) -> bool:
+        """Returns when a lease has ended or cannot be kept. In the second case it is still marked as held.
+
+        The result is True if its deadline has passed, so the server may still hold it.
+        """
+        sub, outages = self._sub, self._sub.transport.outages
+        if lease.unordered:
             self._shareable[lease] = None
         renewals = sub.spawn(self._renew(lease))
         try:
-            while not renewals.done() and (left := sub.transport.outages.deadline(lease.length, lease.expiry) - now()) > 0:
+            while not renewals.done() and (left := outages.deadline(lease.length, lease.expiry, lease.unordered) - now()) > 0:
                 await wait_all([renewals], left)
+            expired = not renewals.done()
         finally:
             renewals.cancel()
             self._shareable.pop(lease, None)
         if lease.ending:
             async with lease.lock:  # the result of that ack or commit decides
                 pass
+        return expired
 
     async def _renew(self, lease: Lease) -> None:
         requests: set[_Request] = set()  # an overdue one stays open, and its late success still counts

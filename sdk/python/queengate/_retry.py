@@ -25,16 +25,22 @@ class Outages:
     """When a client last got an outage report. After an outage, the server extends the leases that were live."""
 
     def __init__(self) -> None:
-        self._reported_at = -math.inf
+        self._reported_at = self._gateway_down_at = -math.inf
 
-    def record(self, error: QueengateError) -> None:
+    def record(self, error: QueengateError, gateway_down: bool = False) -> None:
         """Takes the failure of a renewal, a handler's commit, an ack or one item of an ack."""
         if error.code in _OUTAGE_CODES and error.status in (200, 503):
             self._reported_at = now()
+        if gateway_down:
+            self._gateway_down_at = now()
 
-    def deadline(self, length: float, expiry: float) -> float:
-        """Returns when a lease must be given up."""
-        return max(expiry, min(self._reported_at + length, expiry + _MAX_OUTAGE_SECONDS))
+    def deadline(self, length: float, expiry: float, with_gateway_down: bool) -> float:
+        """Returns when a lease must be given up.
+
+        A gateway that is down for this worker may serve others, so that must not prolong a handler of an ordered partition.
+        """
+        reported_at = max(self._reported_at, self._gateway_down_at) if with_gateway_down else self._reported_at
+        return max(expiry, min(reported_at + length, expiry + _MAX_OUTAGE_SECONDS))
 
 
 class LeaseTerm(NamedTuple):
@@ -43,6 +49,17 @@ class LeaseTerm(NamedTuple):
     length: float
     expiry: float
     outages: Outages
+    unordered: bool = False
+    stopping: Callable[[], bool] | None = None  # set for an ack
+
+    def deadline(self, error: QueengateError) -> float:
+        """A late ack is at worst refused, so it waits for a gateway on any queue, unless that would delay a shutdown."""
+        if not self.stopping:
+            return self.outages.deadline(self.length, self.expiry, self.unordered)
+        patient = not self.stopping()
+        if patient and not error.status:
+            return self.expiry + _MAX_OUTAGE_SECONDS
+        return self.outages.deadline(self.length, self.expiry, patient)
 
 
 class Retry:
@@ -75,7 +92,7 @@ class Retry:
         else:
             return False
         if self.lease and self._retried is TRANSIENT:
-            end = max(end, self.lease.outages.deadline(self.lease.length, self.lease.expiry))
+            end = max(end, self.lease.deadline(error))
         if (left := end - now()) <= min(error.retry_after or 0, self._longest_pause(error)):
             return False
         await self.pause(error, left)

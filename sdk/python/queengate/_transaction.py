@@ -187,7 +187,7 @@ class TransactionBuilder:
             async with self._transport.in_order(writes, under_lease=bool(self._acks)), settling(self._acks) as acks:
                 response = await self._transport.request(
                     "POST", "transaction", self._body(acks), repeatable=self._repeatable or bool(self._markers),
-                    retry=lease_retry(self._transport, (ack.delivery.lease for ack in acks)),
+                    retry=lease_retry(self._transport, (ack.delivery.lease for ack in acks), commit=True),
                     untraced=(lambda: self._body(acks, untraced=True)) if traced else None)
                 self._check(response, acks)
             if self.already_done:

@@ -1,6 +1,7 @@
 """HTTP requests: their attempts, timeouts and errors."""
 
 import asyncio
+import errno
 import inspect
 import json
 import logging
@@ -39,6 +40,7 @@ _MIN_LEASE_TIMEOUT = 2  # of an ack or renewal, however short its lease
 _MAX_WARNINGS = 100  # distinct warnings of the server that a client logs
 _MAX_WARNING_HEADER = 2048
 _WARNINGS_PAGE = "/docs/reference/warnings"  # a gateway that serves it says so in a Link header
+_NO_RESPONSE = "no response from the server"
 _ABOUT_THE_REQUEST = (413, 414, 429, 431)  # statuses that mean the same when a proxy sends them
 _NO_ROUTE_CODES = ("route_blocked", "no_such_route", "http_404", "http_405")
 _MESSAGE_BURST = re.compile(r'"(?:key_)?msgs";q=(\d+)')
@@ -113,6 +115,18 @@ def _refusal(base: str, status: int, headers: Mapping[str, str], content: bytes,
         limit=errors.Limit(*map(limit.get, ("name", "limit", "used", "unit"))) if limit else None,
         retry_after=(body.get("retry_after_ms") or 0) / 1000 or _retry_after(headers),
         docs_url=base + docs if docs.startswith("/docs/") else None)
+
+
+def _gateway_down(error: QueengateError) -> bool:
+    """Whether the gateway's host or proxy has said that it is not running. A TCP balancer does so by closing the connection.
+
+    A timeout or a failed DNS lookup does not count, because this client may be the one that is cut off.
+    """
+    if not str(error).startswith(_NO_RESPONSE):
+        return error.code in ("http_502", "http_503", "http_504") and not error.request_id
+    cause = getattr(error.__cause__, "os_error", error.__cause__)
+    return (isinstance(cause, (ConnectionError, aiohttp.ServerDisconnectedError))
+            or getattr(cause, "errno", None) in (errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE))
 
 
 class Transport:
@@ -207,7 +221,7 @@ class Transport:
                     response = await self._attempt_in_slot(slots, method, target, body, timeout, deadline, on_overdue)
             except QueengateError as error:
                 if lease_slot or retry.lease:
-                    self.outages.record(error)
+                    self.outages.record(error, _gateway_down(error))
                 if error.status == 413 and untraced:
                     body, untraced = untraced(), None
                 elif not await retry.wait(error, time.time() < last_start):
@@ -299,7 +313,7 @@ class Transport:
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is an OSError
             # Only the connect timeout is left to aiohttp, so its timeout error means that nothing was sent.
             unsent = isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError))
-            raise UnavailableError(f"no response from the server: {str(error) or 'timed out'}",
+            raise UnavailableError(f"{_NO_RESPONSE}: {str(error) or 'timed out'}",
                                    code="connection_failed", outcome="none" if unsent else "unknown") from error
         if warnings := response.headers.get("X-Queen-Warning"):
             self._log_new_warnings(warnings, ",".join(response.headers.getall("Link", ())))

@@ -1,7 +1,7 @@
 """One lease, from its arrival to its last ack."""
 
 import asyncio
-from contextlib import closing
+from contextlib import closing, suppress
 
 from ._backlog import BacklogWatch
 from ._clock import Alarm, now, sleep, wait_all
@@ -33,6 +33,7 @@ class Worker:
         self._renewals = renewals
         self._backlog = backlog
         self._reported: Lease | None = None
+        self._late_acks: tuple[list[Ack], Retry] | None = None  # of the messages that had finished at the lease deadline
         self._alarm = Alarm(self._start_tasks)
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -41,12 +42,15 @@ class Worker:
         try:
             while lease:
                 self._lease, self._completing, self.runner.lease_lost, self._blocks.longest = lease, False, False, 0
+                lease.add_stop_check(self._sub.is_stopping)
                 self._start_tasks()
                 end_batch = self._backlog.begin(lease)
                 with closing(lease):
                     end_batch(last := await self._handle_all(lease))
                     lease = await self._complete(lease) if lease.held and not last else None
                 self._cancel_tasks()
+                if self._late_acks:
+                    await self._send_late_acks(*self._late_acks)
         finally:
             self._cancel_tasks()
             self._alarm.cancel()
@@ -164,6 +168,12 @@ class Worker:
             else:
                 self._report(lease, _describe(error))
 
+    async def _send_late_acks(self, acks: list[Ack], retry: Retry) -> None:
+        """The server accepts them if it has extended the lease after an outage."""
+        self._late_acks = None
+        with suppress(QueengateError):  # the loss of the lease is already logged
+            await settle(self._sub.transport, acks, retry)
+
     async def _ack_periodically(self, lease: Lease) -> None:
         while lease.held and not self._completing:
             await self._send(lease, end=min(lease.deferred, default=None))
@@ -173,8 +183,10 @@ class Worker:
             self.runner.lose_lease()
 
     async def _keep(self, lease: Lease) -> None:
-        await self._renewals.keep(lease)
+        expired = await self._renewals.keep(lease)
         if lease.held and not self._completing:  # otherwise the ack decides
+            if expired and (finished := lease.completions(min(lease.deferred, default=None))):
+                self._late_acks = finished, lease_retry(self._sub.transport, [lease])
             lease.end()
             self._report(lease, f"lease lost on partition {lease.messages[0]['partition']!r}")
             self.runner.lose_lease()

@@ -5,7 +5,7 @@ import { invalidArgument, LeaseLostError, QueengateError } from './errors.js';
 import { Retry } from './retry.js';
 import { seconds, sleep } from './time.js';
 import type { Transaction, TransactionResult } from './transaction.js';
-import { type Call, type CallOptions, segment, type Transport } from './transport.js';
+import { type Call, type CallOptions, MAX_OUTAGE_MS, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
 /** The report for a message that was not completed. It ends the lease, and later messages are delivered again. */
@@ -22,6 +22,7 @@ export interface LeasePolicy {
   /** The timeout of one ack or renewal. */
   readonly attemptMs: number;
   readonly onRetry: (error: unknown) => void;
+  readonly shutdown: { hasBegun(): boolean };
 }
 
 /** Bounds the size of a request, since each nack carries an error text. */
@@ -69,6 +70,10 @@ export class Lease {
   /** Whether this client has ended the lease, by a nack or by acknowledging every message. */
   get ended(): boolean {
     return this.#nacked || this.#acknowledged === this.messages.length;
+  }
+
+  get unordered(): boolean {
+    return this.messages[0]?.unordered === true;
   }
 
   /** Resolves when no ack or commit is in flight. */
@@ -123,7 +128,7 @@ export class Lease {
 
   /** Repeats the ack of `completeWith` while its first attempt is still in flight. */
   repeatCompletion(signal: AbortSignal): Promise<void> {
-    return this.#send(this.completed, undefined, { signal }, this.#retry(true));
+    return this.#send(this.completed, undefined, { signal }, this.#retry({ unsure: true }));
   }
 
   /** Acknowledges the messages from `first` to `last`. */
@@ -151,7 +156,7 @@ export class Lease {
       const deferred = [...this.#deferred].map(([at, nack]) => this.#wireAck(at, nack));
       this.ending = index === this.messages.length - 1 || deferred.length > 0;
       const acks = [...deferred, this.#wireAck(index)];
-      const result = await transaction.commit(this.transport, options, acks, this.#retry());
+      const result = await transaction.commit(this.transport, options, acks, this.#retry({ commit: true }));
       // An existing marker rolls the ack back as well.
       if (result.alreadyDone) await this.#send(index + 1, undefined, options);
       this.completed = this.#acknowledged = index + 1;
@@ -182,11 +187,19 @@ export class Lease {
     if (sentAt > this.renewedAt) this.renewedAt = this.confirmedAt = sentAt;
   }
 
-  /** The deadline ignores later renewals, or they would keep a failing call alive for ever. */
-  #retry(unsure = false): Retry {
+  /**
+   * The deadline ignores later renewals, or they would keep a failing call alive for ever. A late ack is at worst
+   * refused, so it waits for a gateway on any queue, unless that would delay a shutdown.
+   */
+  #retry({ unsure = false, commit = false } = {}): Retry {
     const { transport, policy, confirmedAt } = this;
-    const lease = policy && { ...policy, deadline: () => transport.leaseDeadline(confirmedAt, policy.leaseMs) };
-    return new Retry(transport.retryMs, unsure, lease);
+    if (!policy) return new Retry(transport.retryMs, unsure);
+    const deadline = (error: QueengateError) => {
+      const patient = !commit && !policy.shutdown.hasBegun();
+      if (patient && !error.status) return confirmedAt + policy.leaseMs + MAX_OUTAGE_MS;
+      return transport.leaseDeadline(confirmedAt, policy.leaseMs, commit ? this.unordered : patient);
+    };
+    return new Retry(transport.retryMs, unsure, { ...policy, deadline });
   }
 
   #inTurn<T>(request: () => Promise<T>): Promise<T> {

@@ -33,7 +33,7 @@ export function retryAfterMs(headers: ResponseHeaders): number | undefined {
 /** The consumer's lease that a call settles. The call outlasts its budget until the deadline. */
 interface RetryLease {
   leaseMs: number;
-  deadline(): number;
+  deadline(error: QueengateError): number;
   onRetry(error: unknown): void;
 }
 
@@ -59,12 +59,12 @@ export class Retry {
     const limited = error.status === 429;
     const time = now();
     const wait = limited || !lease ? (error.retryAfterMs ?? 0) : 0;
-    if (wait > MAX_RATE_LIMIT_WAIT_MS && (!lease || time + wait >= lease.deadline())) return undefined;
+    if (wait > MAX_RATE_LIMIT_WAIT_MS && (!lease || time + wait >= lease.deadline(error))) return undefined;
     if (limited) this.#failingSince = undefined;
     const spent = limited
       ? time - (this.#limitedSince ??= time) >= MAX_RATE_LIMIT_WAIT_MS
       : time - (this.#failingSince ??= time) >= this.budgetMs;
-    if (spent && (!lease || time >= lease.deadline())) return undefined;
+    if (spent && (!lease || time >= lease.deadline(error))) return undefined;
     lease?.onRetry(error);
     return pauseAfter(error, ++this.#attempts, lease?.leaseMs);
   }

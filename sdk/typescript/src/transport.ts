@@ -97,6 +97,10 @@ export interface Reply<T> {
 // How Node, Bun and Deno report that no connection was made, so that nothing was sent.
 const NOT_CONNECTED = /ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|ConnectionRefused|error \(Connect\)/;
 
+// How they report that the peer has refused or closed a connection.
+const CONNECTION_ENDED = /ECONNREFUSED|ECONNRESET|EPIPE|UND_ERR_SOCKET|connection ?(refused|reset|closed)/i;
+const REQUEST_FAILED = 'request failed';
+
 const ERROR_CLASSES: Partial<Record<number, typeof QueengateError>> = {
   400: InvalidRequestError,
   401: AuthenticationError,
@@ -111,7 +115,7 @@ const ABOUT_THE_REQUEST = [413, 414, 429, 431];
 const NO_ROUTE_CODES = ['route_blocked', 'no_such_route'];
 const OUTAGE_CODES = ['database_unavailable', 'broker_unavailable', 'cluster_moving'];
 /** How long outage reports can keep a lease beyond its expiry. */
-const MAX_OUTAGE_MS = 600_000;
+export const MAX_OUTAGE_MS = 600_000;
 
 /** Sends requests and retries them. */
 export class Transport {
@@ -126,6 +130,7 @@ export class Transport {
   readonly #slots = { general: new Slots(GENERAL_SLOTS), lease: new Slots(LEASE_SLOTS), none: undefined };
   readonly #order = new WriteOrder();
   #outageReportedAt = -Infinity;
+  #gatewayDownAt = -Infinity;
   #urlWorks = false;
 
   constructor(options: ClientOptions) {
@@ -161,10 +166,14 @@ export class Transport {
     if (OUTAGE_CODES.includes(code)) this.#outageReportedAt = now();
   }
 
-  /** Returns when to give a lease up. The server extends leases after an outage, so its reports postpone that. */
-  leaseDeadline(renewedAt: number, leaseMs: number): number {
+  /**
+   * Returns when to give a lease up. The server extends leases after an outage, so its reports postpone that. A gateway
+   * that is down for this worker may serve others, so that must not prolong a handler of an ordered partition.
+   */
+  leaseDeadline(renewedAt: number, leaseMs: number, withGatewayDown = false): number {
     const expiry = renewedAt + leaseMs;
-    return Math.max(expiry, Math.min(this.#outageReportedAt + leaseMs, expiry + MAX_OUTAGE_MS));
+    const reportedAt = Math.max(this.#outageReportedAt, withGatewayDown ? this.#gatewayDownAt : -Infinity);
+    return Math.max(expiry, Math.min(reportedAt + leaseMs, expiry + MAX_OUTAGE_MS));
   }
 
   /**
@@ -208,6 +217,7 @@ export class Transport {
       const error = reply instanceof QueengateError ? reply : call.check?.(reply);
       if (!error) return Object.assign(reply as Reply<T>, { unsure: retry.unsure });
       if (error.status === 503 && call.underLease) this.recordOutage(error.code);
+      if (call.underLease && gatewayDown(error)) this.#gatewayDownAt = now();
       if (error.status === 413 && call.untraced) {
         return this.#send({ ...call, retry, body: call.untraced(), untraced: undefined });
       }
@@ -296,7 +306,7 @@ export class Transport {
       const outcome = sent && !NOT_CONNECTED.test(reason) ? 'unknown' : 'none';
       return signal?.aborted
         ? aborted(outcome, cause)
-        : new UnavailableError(`${sent ? 'request failed' : 'cannot get a key'}: ${reason}`, {
+        : new UnavailableError(`${sent ? REQUEST_FAILED : 'cannot get a key'}: ${reason}`, {
             code: 'connection_failed',
             outcome,
             cause,
@@ -307,6 +317,15 @@ export class Transport {
       unsubscribe();
     }
   }
+}
+
+/**
+ * Whether the gateway's host or proxy has said that it is not running. A TCP balancer does so by closing the connection.
+ * A timeout or a failed DNS lookup does not count, because this client may be the one that is cut off.
+ */
+function gatewayDown({ code, status, requestId, message }: QueengateError): boolean {
+  if (code === 'connection_failed') return message.startsWith(REQUEST_FAILED) && CONNECTION_ENDED.test(message);
+  return code === 'invalid_response' && status >= 502 && status <= 504 && !requestId;
 }
 
 /** Resolves to an error if the wait has failed. */

@@ -36,6 +36,7 @@ type Gateway struct {
 	lab    *Lab
 	ops    string // the operators' port
 	kafka  string
+	broker string // see Config.AllInOne
 	pinned bool // see Config.PinnedGateway
 	starts atomic.Int32
 }
@@ -105,8 +106,10 @@ func (l *Lab) gateways(ctx context.Context) error {
 	if l.cfg.Gateways == 0 {
 		return nil
 	}
-	if err := l.bootstrap(ctx); err != nil {
-		return err
+	if !l.cfg.AllInOne { // `up` registers its own cell
+		if err := l.bootstrap(ctx); err != nil {
+			return err
+		}
 	}
 	if l.Second != nil {
 		if err := l.Second.register(ctx); err != nil {
@@ -144,7 +147,7 @@ func (l *Lab) gateways(ctx context.Context) error {
 
 // place gives the gateway its ports and its links.
 func (g *Gateway) place() error {
-	for _, addr := range []*string{&g.Addr, &g.Secure, &g.ops, &g.kafka} {
+	for _, addr := range []*string{&g.Addr, &g.Secure, &g.ops, &g.kafka, &g.broker} {
 		port, err := freePort()
 		if err != nil {
 			return err
@@ -186,7 +189,13 @@ func (g *Gateway) environment() []string {
 		"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0", // delayed refusals would weaken the floods
 	}
 	if g.lab.cfg.Kafka {
-		env = append(env, "QUEENGATE_KAFKA_ADDR="+g.kafka, fmt.Sprint("QUEENGATE_KAFKA_ADVERTISED_PORT=", g.lab.kafkaPort))
+		env = append(env, "QUEENGATE_KAFKA_ADDR="+g.kafka)
+	}
+	if g.lab.cfg.Kafka && g.lab.cfg.Balancer {
+		env = append(env, fmt.Sprint("QUEENGATE_KAFKA_ADVERTISED_PORT=", g.lab.kafkaPort))
+	}
+	if g.lab.cfg.AllInOne {
+		env = append(env, "QUEENGATE_BROKER_ADDR="+g.broker)
 	}
 	if g.pinned {
 		env = append(env, "QUEENGATE_GATEWAY_BROKERS="+CellName+"=http://"+g.lab.Brokers[len(g.lab.Brokers)-1].Gate.Addr())
@@ -210,7 +219,11 @@ func (g *Gateway) environment() []string {
 // Launch starts the process and does not wait.
 func (g *Gateway) Launch() error {
 	g.starts.Add(1)
-	p, err := g.lab.start(g.Name, g.lab.product(g.environment(), "gateway"))
+	command := "gateway"
+	if g.lab.cfg.AllInOne {
+		command = "up"
+	}
+	p, err := g.lab.start(g.Name, g.lab.product(g.environment(), command))
 	if err != nil {
 		return err
 	}
@@ -226,6 +239,14 @@ func (g *Gateway) Restart(ctx context.Context) error {
 		}
 	}
 	return g.Ready(ctx)
+}
+
+// ClientAddrs returns where clients connect: to the balancer, or else to the first gateway.
+func (l *Lab) ClientAddrs() (http, kafka string) {
+	if l.Balancer != nil {
+		return l.Balancer.Addr, l.Balancer.Kafka
+	}
+	return l.Gateways[0].Addr, l.Gateways[0].kafka
 }
 
 // GatewaysDied reports whether a gateway has been started more than once.

@@ -47,6 +47,7 @@ type Config struct {
 	Moves      bool // the second cell has a PostgreSQL server of its own
 
 	PinnedGateway bool // the last gateway uses only the last broker, and HAProxy does not use it
+	AllInOne      bool // the only gateway is `queengate up`; not with Brokers
 
 	FakeClock      bool // PostgreSQL runs under libfaketime; see Faketime
 	PostgresVolume bool // the primary's data is on a volume of its own; see CanMount

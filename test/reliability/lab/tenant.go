@@ -33,12 +33,15 @@ type Tenant struct {
 
 // NewTenant makes a tenant with a cluster on the lab's cell.
 func (l *Lab) NewTenant(ctx context.Context, name string, limits *hist.Limits) (*Tenant, error) {
-	t := &Tenant{Name: name}
+	t, cell := &Tenant{Name: name}, CellName
+	if l.cfg.AllInOne {
+		cell = "local"
+	}
 	err := l.control(ctx, func(c *pgx.Conn) error {
 		if err := c.QueryRow(ctx, "SELECT queengate.create_tenant($1)", name).Scan(&t.ID); err != nil {
 			return err
 		}
-		if err := c.QueryRow(ctx, "SELECT queengate.create_cluster($1, $2, $3, $4)", t.ID, name, plan, CellName).Scan(&t.Cluster); err != nil {
+		if err := c.QueryRow(ctx, "SELECT queengate.create_cluster($1, $2, $3, $4)", t.ID, name, plan, cell).Scan(&t.Cluster); err != nil {
 			return err
 		}
 		return c.QueryRow(ctx, "SELECT broker_tenant_uuid::text FROM queengate.clusters WHERE id = $1", t.Cluster).Scan(&t.Spaces)

@@ -15,6 +15,8 @@ const PAUSED_CHECK_MS = 100;
  */
 export class Renewal {
   lost = false;
+  /** The lease deadline has passed. Unless a request was refused too, the server may still hold the lease. */
+  expired = false;
   /** The handlers have ended. Renewals go on, but only an ack can now show that the lease is lost. */
   acknowledging = false;
   /** Cancels the running handler. */
@@ -100,10 +102,11 @@ export class Renewal {
   /** Renewals and outage reports move the deadline while this waits. */
   async #watchDeadline(signal: AbortSignal): Promise<void> {
     const { transport, leaseMs } = this.context;
-    const leftMs = () => transport.leaseDeadline(this.lease.confirmedAt, leaseMs) - now();
+    const leftMs = () => transport.leaseDeadline(this.lease.confirmedAt, leaseMs, this.lease.unordered) - now();
     do {
       if (!(await sleep(leftMs(), signal))) return;
     } while (leftMs() > 0);
+    this.expired = true;
     const cause = this.#lastFailure ? `: ${describe(this.#lastFailure)}` : '';
     await this.#giveUp(leaseLost(`the lease expired before it could be renewed${cause}`, this.#lastFailure));
   }

@@ -46,7 +46,11 @@ export class Worker<T> {
     let next: NextLease;
     try {
       const nack = await this.#handleMessages(lease, renewal);
-      if (renewal.lost) return undefined;
+      if (renewal.lost) {
+        // The server accepts the acks of finished messages if it has extended the lease after an outage.
+        if (renewal.expired) await lease.checkpoint({ signal: this.context.shutdown.abandoningAcks });
+        return undefined;
+      }
       renewal.acknowledging = true;
       endBatch(nack?.delayMs ?? (nack?.status === 'failed' ? lease.messages[0]?.retryBackoffMs : 0));
       if (nack || this.#mustSettleAlone(lease, renewal)) await this.#settleAlone(lease, nack);

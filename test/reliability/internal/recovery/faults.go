@@ -26,6 +26,8 @@ type Fault struct {
 	kafkaProducer object // settings that differ
 	slowProxy     bool   // workers connect through it
 	acceptsPushes bool   // no push that may be spooled is refused
+
+	cancelsOrdered bool // handlers of ordered messages are cancelled, so those messages rightly run again
 }
 
 const (
@@ -86,6 +88,14 @@ var Faults = append([]Fault{
 	{
 		Name: "takeover", title: "The only broker of a worker with an ordered batch loses PostgreSQL for 45 s", config: lab.Config{PinnedGateway: true},
 		inject: (*run).takeover, symptom: databaseAway, limit: quickLimit,
+	},
+	{
+		Name: "no-gateway", title: "Both gateways stop for two minutes",
+		inject: (*run).stopGateways, symptom: refusedPushes, limit: leaseLimit, cancelsOrdered: true,
+	},
+	{
+		Name: "no-up", title: "`queengate up` stops for two minutes", config: lab.Config{AllInOne: true},
+		inject: (*run).stopGateways, symptom: refusedPushes, limit: leaseLimit, cancelsOrdered: true,
 	},
 }, maintenance...)
 
@@ -286,6 +296,24 @@ func (r *run) refuseLogin(ctx context.Context) error {
 	r.cutDatabase()()
 	sleep(ctx, 40*time.Second)
 	return authenticate("trust")
+}
+
+// stopGateways first starts jobs that outlast the fault, because all others finish during it.
+func (r *run) stopGateways(ctx context.Context) (err error) {
+	const downtime, jobTime = 2 * time.Minute, 135 * time.Second
+	for sdk := range r.drivers {
+		r.push(ctx, sdk, 5, jobTime)
+	}
+	r.sendTasks(jobTime)
+	sleep(ctx, maxDelay)
+	for _, g := range r.lab.Gateways {
+		err = errors.Join(err, g.End(ctx, syscall.SIGTERM))
+	}
+	sleep(ctx, downtime)
+	for _, g := range r.lab.Gateways {
+		err = errors.Join(err, g.Restart(ctx))
+	}
+	return err
 }
 
 // takeover cuts off the broker of the pinned gateway. Its consumers are told of an outage, while the cell stays up and their leases expire.

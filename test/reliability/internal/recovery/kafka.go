@@ -20,7 +20,8 @@ func (r *run) startKafka(ctx context.Context) error {
 	if err := r.startProcess(ctx, &p, "librdkafka", []string{"/usr/bin/python3", "-c", kafkaClient}, r.serveKafka); err != nil {
 		return err
 	}
-	p.send(object{"address": r.lab.Balancer.Kafka, "key": r.key, "topic": kafkaTopic, "group": kafkaGroup, "producer": r.fault.kafkaProducer})
+	_, addr := r.lab.ClientAddrs()
+	p.send(object{"address": addr, "key": r.key, "topic": kafkaTopic, "group": kafkaGroup, "producer": r.fault.kafkaProducer})
 	r.every(time.Second/2, func() {
 		record := job{workload: workload{kafkaRecords, "librdkafka"}, queue: kafkaTopic, sequence: kafkaTopic, unconfirmed: true}
 		p.send(object{"id": r.add(record, 1)[0]})

@@ -65,7 +65,8 @@ type execution struct {
 	consumer   *consumer
 	attempt    int       // the message's deliveryAttempt
 	start, end time.Time // end is zero unless the handler finished
-	repeat     bool      // the job had been started by a consumer without mayRepeat
+	repeat     bool      // the job had been started before, and neither that execution nor its consumer has mayRepeat
+	mayRepeat  bool
 }
 
 // ledger records what happens to each job, and when the service was last abnormal. It is safe for concurrent use.
@@ -107,7 +108,7 @@ func (l *ledger) accept(id int) { l.update(id, func(j *job) { j.accepted = true 
 func (l *ledger) start(id int, c *consumer, attempt int) (_ job, repeat bool, finish func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	repeat = slices.ContainsFunc(l.executions, func(e execution) bool { return e.job == id && !e.consumer.mayRepeat })
+	repeat = slices.ContainsFunc(l.executions, func(e execution) bool { return e.job == id && !e.consumer.mayRepeat && !e.mayRepeat })
 	index := len(l.executions)
 	l.executions = append(l.executions, execution{job: id, consumer: c, attempt: attempt, start: time.Now(), repeat: repeat})
 	return l.jobs[id], repeat, func() {
@@ -122,6 +123,17 @@ func (l *ledger) allowRepeats(c *consumer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c.mayRepeat = true
+}
+
+// allowRepeatOf lets a job run again after a consumer's executions of it so far.
+func (l *ledger) allowRepeatOf(id int, c *consumer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, e := range l.executions {
+		if e.job == id && e.consumer == c {
+			l.executions[i].mayRepeat = true
+		}
+	}
 }
 
 // idleFor reports whether no handler of a leased job has run for a length of time.

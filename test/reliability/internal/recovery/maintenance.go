@@ -85,7 +85,7 @@ func (r *run) awaitCommits(ctx context.Context) error {
 	return nil
 }
 
-// upgradeOffline first pauses pops and lets the running jobs finish, because workers cannot keep their leases without a gateway.
+// upgradeOffline first pauses pops and lets the running jobs finish, because ordered handlers are cancelled without a gateway.
 func (r *run) upgradeOffline(ctx context.Context) error {
 	key, err := r.lab.NewOperatorKey()
 	if err != nil {

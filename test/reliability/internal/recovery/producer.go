@@ -25,7 +25,7 @@ type statusError struct {
 
 func (e *statusError) Error() string { return fmt.Sprintf("status %d: %s", e.status, e.body) }
 
-// call sends one request through HAProxy and decodes its response. A request with a body is a POST.
+// call sends one request as a client and decodes its response. A request with a body is a POST.
 func (r *run) call(ctx context.Context, path string, body object, response any) error {
 	method := http.MethodGet
 	if body != nil {

@@ -71,6 +71,9 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 	if cfg.PinnedGateway {
 		cfg.Gateways++
 	}
+	if cfg.AllInOne {
+		cfg.Brokers, cfg.Gateways, cfg.Balancer = 0, 1, false
+	}
 	cfg.Settings = map[string]string{
 		"QUEENGATE_GATEWAY_DRAIN_DELAY": "0s",
 		"QUEENGATE_REDIS_BUDGET":        "1s", // the start of another fault's system must not look like a Redis outage
@@ -88,10 +91,11 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 	if err != nil {
 		return nil, err
 	}
+	addr, _ := l.ClientAddrs()
 	ctx, abort := context.WithCancelCause(ctx)
 	r := &run{
 		ledger: newLedger(), fault: f,
-		lab: l, drivers: drivers.sdks, celeryCommand: drivers.celery, url: "http://" + l.Balancer.Addr, key: tenant.Key,
+		lab: l, drivers: drivers.sdks, celeryCommand: drivers.celery, url: "http://" + addr, key: tenant.Key,
 		http:  http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: 10 * time.Second}},
 		log:   log.New(timeline, "", log.Ltime|log.Lmicroseconds|log.LUTC),
 		abort: abort, workers: map[string]*worker{}, stopped: make(chan struct{}),

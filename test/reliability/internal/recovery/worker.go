@@ -97,6 +97,7 @@ func (r *run) killWorker(sdk string) {
 // serve acts as the handler of a worker's consumers, until one of them ends.
 func (r *run) serve(w *worker, events *json.Decoder) error {
 	handlers := map[[2]int]*time.Timer{} // by command and delivery
+	ordered := map[[2]int]int{}          // the job of each handler on an ordered queue
 	defer func() {
 		for _, h := range handlers {
 			h.Stop()
@@ -121,6 +122,9 @@ func (r *run) serve(w *worker, events *json.Decoder) error {
 			if repeat {
 				r.observe("repeated jobs")
 			}
+			if j.queue == orderedQueue(w.sdk) {
+				ordered[handler] = id
+			}
 			if r.stopping() { // the rest of a long batch would only prolong the run
 				j.length = 0
 			}
@@ -130,6 +134,10 @@ func (r *run) serve(w *worker, events *json.Decoder) error {
 			})
 		case "cancelled":
 			handlers[handler].Stop()
+			if id, ok := ordered[handler]; ok && r.fault.cancelsOrdered {
+				r.log.Println("cancelled:", r.history(id))
+				r.allowRepeatOf(id, w.consumer(e.ID))
+			}
 		case "log":
 			r.log.Printf("%s: %s", w.sdk, e.Text)
 		case "":
