@@ -148,10 +148,13 @@ func TestTimersFireWhileOthersWaitForALock(t *testing.T) {
 	w.awaitFired("locked")
 }
 
-// lockedAfterClaim reports a lock timeout for every ack that carries a claim, after making that claim.
-type lockedAfterClaim struct{ Store }
+// failsAfterClaim reports an error for every ack that carries a claim, after making that claim.
+type failsAfterClaim struct {
+	Store
+	err error
+}
 
-func (s lockedAfterClaim) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
+func (s failsAfterClaim) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
 	if groups[0].Next == nil {
 		return s.Store.AckBundle(ctx, groups)
 	}
@@ -159,16 +162,21 @@ func (s lockedAfterClaim) AckBundle(ctx context.Context, groups []store.AckGroup
 	if err != nil {
 		return nil, err
 	}
-	return []store.AckVerdict{{Claimed: claimed[0], Err: pg.LockError(context.DeadlineExceeded)}}, nil
+	return []store.AckVerdict{{Claimed: claimed[0], Err: s.err}}, nil
 }
 
 func TestARepeatedAckKeepsItsNextBatch(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.Reused(t)
-	q := serveFrom(t, pool, lockedAfterClaim{store.New(pool)}, nil).newTenantQueue("q", false, nil)
-	ack := q.acking("?next=true&queue=q", "completed", `"data":3`)
-	q.push(`{"items":[{"queue":"q","partition":"other","payload":3}]}`)
-	ack()
+	for name, err := range map[string]error{"lock": pg.LockError(context.DeadlineExceeded), "other": wire.Errorf(wire.Internal, "injected")} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			pool := pgtest.Reused(t)
+			q := serveFrom(t, pool, failsAfterClaim{store.New(pool), err}, nil).newTenantQueue("q", false, nil)
+			ack := q.acking("?next=true&queue=q", "completed", `"data":3`)
+			q.push(`{"items":[{"queue":"q","partition":"other","payload":3}]}`)
+			ack()
+		})
+	}
 }
 
 func TestALockTimeoutIsRetryable(t *testing.T) {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -41,8 +42,8 @@ func (b *Broker) releaseOrphan(h *lease.Held, unordered bool) {
 		Tenant: h.Tenant, Partition: h.PartitionUID, Group: h.Group, Lease: h.ID.String(), Undelivered: true, Unordered: unordered,
 		Items: []store.AckItem{{Status: wire.AckRetry, Offset: h.First, DelayGiven: true}},
 	})[0]
-	if c.Err != nil {
-		b.log.Warn("cannot release the lease of a failed claim", "tenant", h.Tenant, "err", c.Err)
+	if err := cmp.Or(c.Err, c.Out.Err); err != nil {
+		b.log.Warn("cannot release the lease of a failed claim", "tenant", h.Tenant, "err", err)
 		return
 	}
 	b.announceAck(&c.In, &c.Out)

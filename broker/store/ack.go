@@ -42,9 +42,9 @@ const (
 // decided in input order, in separate commits. Groups of unordered queues share a commit of their own. A group costs further round
 // trips if its lease does not cover its offsets, if its dead letter must be read, or if it needs a wide search for its ids.
 //
-// A nil error means that every verdict is final. A group that failed after others were committed has AckUndecided in its items,
-// and has Err set if it may have been decided nevertheless. An error concerns the whole bundle, and its Outcome is none or unknown;
-// repeating an ack is harmless. ctx bounds only waits for a connection. The call may wait for other acks of the same cursors.
+// An error concerns the whole bundle, and its Outcome is none or unknown. After the first commit there is none, because a repeat of
+// a committed ack is refused. A group that fails from then on has AckUndecided in its items and Err set, and the caller may repeat
+// it. ctx bounds only waits for a connection. The call may wait for other acks of the same cursors.
 func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict, error) {
 	b, began := newAckBundle(groups), time.Now()
 
@@ -64,14 +64,11 @@ func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict,
 
 	// 3. Decide the rest in rounds: by offset or by resolving ids, then unordered queues, then wide searches. Each round ends a job
 	// or moves it to another state; see advance.
-	mayFailBundle := !leased // an error of the whole bundle would lose the new leases
-	completed := slices.ContainsFunc(b.jobs, func(j ackJob) bool { return j.state == ackDone })
+	mayFailBundle := !leased && !slices.ContainsFunc(b.jobs, func(j ackJob) bool { return j.state == ackDone }) // the caller must learn what step 2 committed
 	for round := b.nextRound(); len(round) > 0; round = b.nextRound() {
 		earlier := len(b.unresolved)
 		if err := s.ackRound(ctx, b, round); err != nil {
-			// Callers do not repeat a bundle after an outage, so its error would deny the completions of step 2.
-			deniesCommit := completed && wire.AsError(err).Code == wire.DatabaseUnavailable
-			if mayFailBundle && !deniesCommit && !callerRepeats(ctx, err) {
+			if mayFailBundle && !callerRepeats(ctx, err) {
 				return nil, err
 			}
 			b.unresolved = b.unresolved[:earlier]
@@ -82,8 +79,8 @@ func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict,
 				j.deadLetters = nil // makes room for those of postponed jobs
 			}
 		}
-		if s.loadDeadLetters(ctx, b) != nil {
-			b.abandon(b.inState(ackPostponed), nil) // nothing was written for these jobs
+		if err := s.loadDeadLetters(ctx, b); err != nil {
+			b.abandon(b.inState(ackPostponed), untouched(err))
 		}
 		mayFailBundle = false // the caller must learn what this round committed
 	}
