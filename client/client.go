@@ -30,7 +30,7 @@ type Options struct {
 	Key string
 
 	// Token, if set, replaces Key, for credentials that expire. It is called for every request, concurrently, so it should
-	// cache. Its error is retried like a failed connection. With it, concurrent pushes do not share requests.
+	// cache. Its error is retried like a failed connection. With it, concurrent calls do not share requests.
 	Token func(ctx context.Context) (string, error)
 
 	// Host is the cluster's host name when the URLs do not bear it, for instance behind a port forward.
@@ -73,7 +73,7 @@ type Options struct {
 }
 
 // Client talks to one cluster with one key. It is safe for concurrent use. Its calls that write the same job id, timer, KV key or
-// setting run one at a time, in the order in which they were made.
+// setting take effect in the order in which they were made.
 type Client struct {
 	endpoints *endpoints
 	key       string

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -116,12 +117,38 @@ func (c *Client) KVBatch(ctx context.Context, ops ...KVOp) ([]KVResult, error) {
 	if len(ops) == 0 {
 		return nil, nil
 	}
+	writes := kvResources(ops)
+	if len(ops) > 1 || len(writes) == 0 || ops[0].Op != wire.KVPut || ops[0].TTL <= 0 {
+		return c.applyKV(ctx, ops, writes)
+	}
+	put := ops[0]
+	value, err := marshalValue(put.Value)
+	if err != nil {
+		return nil, fmt.Errorf("value of key %q: %w", put.Key, err)
+	}
+	put.Value = json.RawMessage(value) // a copy, because the request may outlast the call
+	return writeNewest(ctx, c, writes, "put", overwrite[[]KVResult]{
+		extent: extent{size: len(value)},
+		send:   func(ctx context.Context) ([]KVResult, error) { return c.applyKV(ctx, []KVOp{put}, nil) },
+		replaced: func(newer []KVResult) []KVResult {
+			own := newer[0]
+			// No Expect may match this version. Versions only rise, and 0 would mean an absent key.
+			if own.Version = cmp.Or(own.Version-1, 1<<53-1); own.Value != nil {
+				own.Value = put.Value.(json.RawMessage)
+			}
+			return []KVResult{own}
+		},
+	})
+}
+
+// applyKV sends ops after the client's earlier calls that write any of writes.
+func (c *Client) applyKV(ctx context.Context, ops []KVOp, writes []resource) ([]KVResult, error) {
 	var response struct {
 		PreconditionError
 		Results     []KVResult
 		FailedIndex int
 	}
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/kv", body: ops, repeatable: !slices.ContainsFunc(ops, KVOp.writes), writes: kvResources(ops)}, &response)
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/kv", body: ops, repeatable: !slices.ContainsFunc(ops, KVOp.writes), writes: writes}, &response)
 	switch {
 	case err != nil:
 		return nil, err

@@ -141,7 +141,7 @@ func (e *PushError) Error() string {
 // Delayed items follow the others in requests of their own, [wire.MaxTimerOps] at a time.
 //
 // Concurrent calls that each push one small item without a delay or DedupUntil to the same queue share requests. Each still has its
-// own result, retries and context.
+// own result, retries and context. Single items with a delay or DedupUntil share one if they wait for the same TransactionID.
 //
 // The error is a [*PushError] if single items failed, and an [*Error] if the whole call did; then nothing is stored,
 // unless its outcome is unknown. In both cases the results carry every item's transaction id, generated ones included:
@@ -166,10 +166,14 @@ func (c *Client) push(ctx context.Context, items []Item, splitOn func(*Error) bo
 	}
 	ctx, span := c.startSend(ctx, c.toTrace(encoded, nil)...)
 	p := c.newPushJob(encoded, splitOn)
+	run := p.run
 	if c.mayShare(ctx, encoded) {
-		p.inOrder(ctx, p.runShared)
+		run = p.runShared
+	}
+	if len(encoded) == 1 && encoded[0].named {
+		p.pushOneInOrder(ctx, run)
 	} else {
-		p.inOrder(ctx, p.run)
+		p.inOrder(ctx, run)
 	}
 	err := p.err()
 	span.endPush(err, p.results...)

@@ -40,6 +40,46 @@ func (p *pushJob) inOrder(ctx context.Context, run func(context.Context)) {
 	run(ctx)
 }
 
+// pushOneInOrder is inOrder for a single item with the application's own id.
+func (p *pushJob) pushOneInOrder(ctx context.Context, run func(context.Context)) {
+	c, it := p.c, p.items[0]
+	k := &orderedCall{writes: jobResources(it), kind: "push"}
+	if it.due == nil && it.DedupUntil == "" {
+		// On a queue without deduplication each of these pushes is stored, but only if it has a commit of its own. After a
+		// duplicate the waiting ones store nothing, so they may overlap.
+		if e := c.awaitTurn(ctx, k); e != nil {
+			p.fail([]int{0}, e)
+			return
+		}
+		defer c.writes.leave(k)
+		if run(ctx); p.results[0].Status == wire.Duplicate {
+			c.writes.mu.Lock()
+			defer c.writes.mu.Unlock()
+			c.writes.startFollowers(k, nil)
+		}
+		return
+	}
+	type pushed struct {
+		result PushResult
+		err    *Error
+	}
+	// The server refuses different values of DedupUntil for one id in a request.
+	if k.kind, k.size, k.write = "unique "+string(it.DedupUntil), it.size(), it; it.due != nil {
+		k.kind = "delayed " + string(it.DedupUntil)
+	}
+	own, e := writeTogether(ctx, c, k, func(ctx context.Context, items []item) (all []pushed) {
+		job := c.newPushJob(items, causedByItems)
+		job.run(ctx)
+		for i := range items {
+			all = append(all, pushed{job.results[i], job.errs[i]})
+		}
+		return all
+	})
+	if p.results[0], p.errs[0] = own.result, own.err; e != nil {
+		p.fail([]int{0}, e)
+	}
+}
+
 // run pushes all items. The delayed ones go last, so that the server compares their ids with those of the others.
 func (p *pushJob) run(ctx context.Context) {
 	immediate, delayed := make([]int, 0, len(p.items)), []int(nil)

@@ -85,9 +85,29 @@ func (c *Client) Schedule(ctx context.Context, timers ...Timer) ([]wire.TimerRes
 	}
 	ctx, span := c.startSend(ctx, c.toTrace(nil, ops)...)
 	// Round selects the wall clock. The monotonic one stops while the machine is suspended.
-	results, err := c.applyTimers(ctx, &call{repeatUntil: time.Now().Round(0).Add(shortest - c.timeout - repeatMargin), writes: timerResources(ops...)}, ops)
+	results, err := c.scheduleInOrder(ctx, ops, shortest, time.Now().Round(0).Add(shortest-c.timeout-repeatMargin))
 	span.end(err)
 	return results, err
+}
+
+// scheduleInOrder sends timers after the client's earlier writes to their keys. delay is that of a single timer.
+func (c *Client) scheduleInOrder(ctx context.Context, ops []timerOp, delay time.Duration, repeatUntil time.Time) ([]wire.TimerResult, error) {
+	writes := timerResources(ops...)
+	if len(ops) != 1 || ops[0].Key == "" || delay == wire.MaxTimerDelay {
+		return c.applyTimers(ctx, &call{repeatUntil: repeatUntil, writes: writes}, ops)
+	}
+	op := &ops[0]
+	return writeNewest(ctx, c, writes, "schedule "+op.Partition, overwrite[[]wire.TimerResult]{
+		extent: extent{len(op.Payload) + op.Headers.size(), delay},
+		send: func(ctx context.Context) ([]wire.TimerResult, error) {
+			return c.applyTimers(ctx, &call{repeatUntil: repeatUntil}, ops)
+		},
+		replaced: func(newer []wire.TimerResult) []wire.TimerResult {
+			own := newer[0]
+			own.Status, own.TransactionID = wire.TimerRescheduled, op.TransactionID
+			return []wire.TimerResult{own}
+		},
+	})
 }
 
 // applyTimers sends operations under the retry rules of k, and returns a result for each.

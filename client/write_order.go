@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sort"
 	"sync"
+	"time"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -21,26 +23,42 @@ func resourceOf(kind, scope, name string) []resource {
 	return []resource{{kind: kind, scope: scope, name: name}}
 }
 
-// writeOrder runs the calls that write a resource one at a time, in order of arrival. Otherwise a slow or retried request could
+const (
+	// maxSharedWriteBytes limits the pushes that take one turn.
+	maxSharedWriteBytes = 1 << 20
+	// slowWriteWait is the wait after which a client warns, at most once per slowWriteWarningInterval.
+	slowWriteWait            = time.Second
+	slowWriteWarningInterval = time.Minute
+)
+
+// writeOrder runs the calls that write a resource in order of arrival. Otherwise a slow or retried request could
 // overwrite a newer one. A call joins all its queues at once, so calls cannot deadlock.
 type writeOrder struct {
-	mu     sync.Mutex
-	queues map[resource][]*orderedCall // the first call of each may run
+	warned cooldown
+
+	mu       sync.Mutex                  // guards all below, and the calls' behind and shared
+	queues   map[resource][]*orderedCall // in each, the calls that have started come first
+	accepted map[string]extent           // by kind of resource, the largest overwrite that the server has accepted
 }
 
 type orderedCall struct {
-	behind int           // in how many queues it is not the first
+	writes []resource
+	kind   string // if set, the call has one resource, and may take a turn with the calls of this kind next to it
+	size   int    // what it adds to a shared request, in bytes
+	write  any
+
+	behind int           // in how many queues it waits
 	ready  chan struct{} // closed when behind reaches 0; nil if the call need not wait
+	shared *sharedTurn   // nil unless its write is sent with others
 }
 
-func (o *writeOrder) join(writes []resource) *orderedCall {
+func (o *writeOrder) join(k *orderedCall) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.queues == nil {
-		o.queues = map[resource][]*orderedCall{}
+		o.queues, o.accepted = map[resource][]*orderedCall{}, map[string]extent{}
 	}
-	k := new(orderedCall)
-	for _, r := range writes {
+	for _, r := range k.writes {
 		queue := o.queues[r]
 		if len(queue) > 0 {
 			if queue[len(queue)-1] == k {
@@ -53,13 +71,26 @@ func (o *writeOrder) join(writes []resource) *orderedCall {
 	if k.behind > 0 {
 		k.ready = make(chan struct{})
 	}
-	return k
 }
 
-func (o *writeOrder) leave(k *orderedCall, writes []resource) {
+func (o *writeOrder) leave(k *orderedCall) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, r := range writes {
+	o.remove(k)
+}
+
+// withdraw is leave for a call that gives up waiting. It fails if a shared turn has taken the call's write.
+func (o *writeOrder) withdraw(k *orderedCall) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if k.shared == nil {
+		o.remove(k)
+	}
+	return k.shared == nil
+}
+
+func (o *writeOrder) remove(k *orderedCall) {
+	for _, r := range k.writes {
 		queue := o.queues[r]
 		switch at := slices.Index(queue, k); {
 		case at < 0: // writes has the resource twice
@@ -69,23 +100,60 @@ func (o *writeOrder) leave(k *orderedCall, writes []resource) {
 			o.queues[r] = slices.Delete(queue, at, at+1)
 		default:
 			o.queues[r] = queue[1:]
-			if queue[1].behind--; queue[1].behind == 0 {
-				close(queue[1].ready)
-			}
+			queue[1].advance()
 		}
 	}
 }
 
+func (k *orderedCall) advance() {
+	if k.behind > 0 {
+		if k.behind--; k.behind == 0 {
+			close(k.ready)
+		}
+	}
+}
+
+// startFollowers lets the next waiting calls start, as far as they have the kind of the running call k. It returns them. The
+// caller must hold mu.
+func (o *writeOrder) startFollowers(k *orderedCall, shared *sharedTurn) (started []*orderedCall) {
+	queue, size := o.queues[k.writes[0]], k.size
+	for _, next := range queue[sort.Search(len(queue), func(i int) bool { return queue[i].behind > 0 }):] {
+		if size += next.size; k.kind == "" || next.kind != k.kind || size > maxSharedWriteBytes {
+			break
+		}
+		next.shared = shared
+		next.advance()
+		started = append(started, next)
+	}
+	return started
+}
+
+// blocker returns a resource for which k waits.
+func (o *writeOrder) blocker(k *orderedCall) (_ resource, waits bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, r := range k.writes {
+		if k.behind > 0 && slices.Index(o.queues[r], k) > 0 {
+			return r, true
+		}
+	}
+	return resource{}, false
+}
+
 // awaitEarlierWrites waits until the client's earlier calls that write any of these resources have ended. Later ones wait for done.
-// In an outage, the wait lasts about as long as the call's own attempts would have.
 func (c *Client) awaitEarlierWrites(ctx context.Context, writes []resource) (done func(), _ *Error) {
 	if len(writes) == 0 {
 		return func() {}, nil
 	}
-	k := c.writes.join(writes)
-	done = func() { c.writes.leave(k, writes) }
-	if k.ready == nil {
-		return done, nil
+	k := &orderedCall{writes: writes}
+	return func() { c.writes.leave(k) }, c.awaitTurn(ctx, k)
+}
+
+// awaitTurn queues k and waits until it may start. Unless that fails, the caller must make it leave.
+// In an outage, the wait lasts about as long as the call's own attempts would have.
+func (c *Client) awaitTurn(ctx context.Context, k *orderedCall) *Error {
+	if c.writes.join(k); k.ready == nil {
+		return nil
 	}
 	timeout := c.timeout + cmp.Or(max(c.retry.Duration, 0), defaultDuration)
 	if c.lease.length > 0 || timeout < 0 { // a handler's commit outlasts outages, and the sum may overflow
@@ -93,11 +161,19 @@ func (c *Client) awaitEarlierWrites(ctx context.Context, writes []resource) (don
 	}
 	ctx, stop := c.generalSlots.whileResponding(ctx, timeout)
 	defer stop()
+	warning := time.AfterFunc(slowWriteWait, func() {
+		if r, waits := c.writes.blocker(k); waits && c.writes.warned.tryStart(slowWriteWarningInterval) {
+			c.log().WarnContext(ctx, "queengate: a call has waited over a second for earlier writes to the same id or key; "+
+				"the server is slow, or these calls cannot share a request", "kind", r.kind, "scope", r.scope, "name", r.name)
+		}
+	})
+	defer warning.Stop()
 	select {
 	case <-k.ready:
-		return done, nil
 	case <-ctx.Done():
-		done()
-		return nil, &Error{Outcome: wire.OutcomeNone, cause: context.Cause(ctx)}
 	}
+	if ctx.Err() != nil && c.writes.withdraw(k) {
+		return &Error{Outcome: wire.OutcomeNone, cause: context.Cause(ctx)}
+	}
+	return nil
 }

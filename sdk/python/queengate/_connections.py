@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import logging
 import os
 import socket
 import ssl
@@ -66,11 +67,12 @@ class _Pool:
 class Connections:
     """It must be created on its loop. `asyncio.run` closes it at its end, if the application has not."""
 
-    def __init__(self, threads: HandlerThreads, connect_timeout: float, ssl_context: ssl.SSLContext | None) -> None:
+    def __init__(self, threads: HandlerThreads, connect_timeout: float, ssl_context: ssl.SSLContext | None,
+                 log: logging.Logger) -> None:
         self.loop = asyncio.get_running_loop()
         self.general_slots = Slots(GENERAL_SLOTS)
         self.lease_slots = Slots(LEASE_SLOTS)
-        self.write_order = WriteOrder(self.general_slots)
+        self.write_order = WriteOrder(self.general_slots, log)
         # The functions that close the running consumers and the open batchers.
         self.consumers: set[Callable[[], Awaitable[None]]] = set()
         self.batchers: set[Callable[[], Awaitable[None]]] = set()

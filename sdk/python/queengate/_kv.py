@@ -11,8 +11,9 @@ from typing import Any
 from ._clock import now, sleep
 from ._codec import encode_array, encode_object, encode_payload
 from ._errors import Duration, LockError, seconds
+from ._overwrites import Overwrite, write_newest
 from ._transport import Response, Transport
-from ._write_order import Resource, kv_resources
+from ._write_order import Extent, Resource, kv_resources
 
 
 @dataclass(frozen=True)
@@ -89,9 +90,19 @@ class AsyncKV:
     async def _run(self, repeatable: bool, **operation: object) -> Any:
         return (await _operate(self._transport, "kv", repeatable, ns=self.namespace, **operation)).body
 
-    async def _write(self, repeatable: bool, **operation: object) -> WriteResult:
-        async with self._transport.in_order(kv_resources({"ns": self.namespace, **operation})):
-            result = await self._run(repeatable, **operation)
+    async def _write(self, repeatable: bool, **operation: Any) -> WriteResult:
+        def replaced(newer: Any) -> Any:
+            # No `expect` may match this version. Versions only rise, and 0 would mean an absent key.
+            own = {**newer, "version": newer["version"] - 1 or 2**53 - 1}
+            return {**own, "value": operation["value"].decode()} if "value" in own else own
+
+        writes = kv_resources({"ns": self.namespace, **operation})
+        if writes and operation["op"] == "put" and operation.get("ttlSeconds") != 0:
+            put = Overwrite(Extent(len(operation["value"])), lambda: self._run(repeatable, **operation), replaced)
+            result = await write_newest(self._transport, writes[0], "put", put)
+        else:
+            async with self._transport.in_order(writes):
+                result = await self._run(repeatable, **operation)
         return WriteResult(result["applied"], self._value(result), result["version"], result.get("reason"))
 
     def _value(self, row: Mapping[str, Any]) -> Any:

@@ -153,6 +153,11 @@ def _push_error(results: Sequence[PushResult], summary: str) -> PushError:
     return error
 
 
+def caused_by_item(error: QueengateError) -> bool:
+    """Whether a request with other items may be accepted."""
+    return error.status in (400, 413) or error.code == "timer_horizon_exceeded"
+
+
 class Pusher:
     """Sends items in order, in requests that the plan accepts."""
 
@@ -172,7 +177,7 @@ class Pusher:
         return [results[i] for i in range(len(items))]
 
     def _splits_on(self, error: QueengateError) -> bool:
-        return error.status == 413 or self._isolate_invalid and (error.status == 400 or error.code == "timer_horizon_exceeded")
+        return error.status == 413 or self._isolate_invalid and caused_by_item(error)
 
     async def _push_in_order(self, items: Sequence[EncodedItem], retry: Retry | None) -> list[PushResult]:
         results: list[PushResult] = []

@@ -23,14 +23,16 @@ from ._handler import check_payload
 from ._jobs import AsyncJobs
 from ._kv import AsyncKV, AsyncLock
 from ._lease import Ack, Delivery, split_leases
+from ._overwrites import Overwrite, write_newest
 from ._push import AsyncBatcher, DedupUntil, Headers, Item, after_earlier_writes, encode_item, push_all, untraced_request
 from ._run import Run
 from ._schedules import AsyncSchedules
 from ._settings import QueueSettings, decode_settings, encode_settings
-from ._shared_pushes import push_one
+from ._shared_pushes import push_in_order
 from ._subscription import Subscription
 from ._transaction import AsyncMessage, AsyncTransaction, encode_timer, timer_delay
 from ._transport import AsyncKey, Transport, path
+from ._write_order import Extent
 
 T = TypeVar("T")
 Backoff = Duration | Callable[[int], Duration]
@@ -97,7 +99,7 @@ class AsyncQueue(Generic[T]):
         with self._transport.tracer.send([(self.name, partition, headers)]) as span:
             item = encode_item(self.name, self._encode_payload(data), partition, transaction_id, headers, span.inject(headers),
                                delay, at, dedup_until, replace)
-            result = await after_earlier_writes(self._transport, [item], lambda: push_one(self._transport, self.name, item))
+            result = await push_in_order(self._transport, self.name, item, dedup_until)
             span.set_message_id(result.message_id)
             return result
 
@@ -199,10 +201,14 @@ class AsyncQueue(Generic[T]):
             repeat_until = time.time() + wait - _REPEAT_MARGIN
             timer = encode_timer(self.name, key, self._encode_payload(data), wait, at, partition, transaction_id, headers,
                                  span.inject(headers))
-            async with self._transport.in_order([("timer", self.name, key)]):
+
+            async def send() -> None:
                 await self._transport.request("POST", "timers", encode_object(operations=encode_array([timer.body])),
                                               repeatable=False, repeat_until=repeat_until,
                                               untraced=untraced_request("operations", timer))
+
+            await write_newest(self._transport, ("timer", self.name, key), f"schedule {partition}",
+                               Overwrite(Extent(len(timer.body), wait), send, lambda _: None))
 
     async def cancel_timer(self, key: str) -> bool:
         """Cancels a timer. Returns False if it was not pending, in which case it may have fired.

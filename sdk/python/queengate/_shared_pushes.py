@@ -7,10 +7,12 @@ from dataclasses import replace
 from ._clock import now
 from ._coalescer import ALONE_SECONDS, Coalescer
 from ._connections import Connections
-from ._errors import PushResult, UnavailableError
-from ._push import EncodedItem, push_all, require_stored, send_items
+from ._errors import PushResult, QueengateError, UnavailableError
+from ._push import EncodedItem, Pusher, push_all, require_stored, send_items
 from ._retry import ONLY_429
+from ._shared_writes import write_together
 from ._transport import Transport
+from ._write_order import OrderedCall
 
 _MAX_ITEMS = 50  # half the smallest burst of a built-in plan
 _MAX_ITEM_BYTES = 8 << 10
@@ -18,15 +20,44 @@ _MAX_ITEM_BYTES = 8 << 10
 _under_way: "dict[tuple[Connections, str], SharedPushes]" = {}  # by queue, while it has a push
 
 
+async def push_in_order(transport: Transport, queue: str, item: EncodedItem, dedup_until: str | None) -> PushResult:
+    """Like `push_one`, after the client's earlier writes to the item's id."""
+    try:
+        if not item.resource:
+            return await push_one(transport, queue, item)
+        if item.delayed or item.unique:
+            # The server refuses different values of dedup_until for one id in a request.
+            kind = f"{'delayed' if item.delayed else 'unique'} {dedup_until}"
+            return await write_together(transport, OrderedCall({item.resource}, kind, len(item.body), item),
+                                        functools.partial(_send_versions, transport))
+        # On a queue without deduplication each of these pushes is stored, but only if it has a commit of its own. After a
+        # duplicate the waiting ones store nothing, so they may overlap.
+        async with transport.take_turn(call := OrderedCall({item.resource}, "push")):
+            result = await push_one(transport, queue, item)
+            if result.status == "duplicate":
+                transport.connections().write_order.start_followers(call)
+            return result
+    except QueengateError as error:
+        error.transaction_ids = [item.transaction_id]
+        raise
+
+
+async def _send_versions(transport: Transport, items: list[EncodedItem]) -> list[PushResult | QueengateError]:
+    results: list[PushResult | QueengateError] = []
+    for result in await Pusher(transport, len(items), isolate_invalid=True).push(items):
+        try:
+            results += require_stored([result])
+        except QueengateError as error:
+            results.append(error)
+    return results
+
+
 async def push_one(transport: Transport, queue: str, item: EncodedItem) -> PushResult:
     """Pushes an item, and raises unless it was stored."""
-    connections = transport.connections()
-    # Instrumentation of aiohttp needs a request per caller, unless the messages carry the trace.
-    depends_on_caller = transport.has_key_function or connections.traced and not transport.tracer.is_active()
-    if (item.delayed or item.unique or len(item.body) > _MAX_ITEM_BYTES or depends_on_caller
+    if (item.delayed or item.unique or len(item.body) > _MAX_ITEM_BYTES or transport.depends_on_caller()
             or now() < transport.push_alone_until):
         return (await push_all(transport, [item]))[0]
-    key = connections, queue
+    key = transport.connections(), queue
     pushes = _under_way[key] = _under_way.get(key) or SharedPushes(transport)
     if item.transaction_id in pushes.ids:  # the server stores an id once per request, even without deduplication
         return (await push_all(transport, [item]))[0]

@@ -31,7 +31,7 @@ from ._slots import Slots
 from ._threads import HandlerThreads
 from ._tracing import Tracer
 from ._version import __version__
-from ._write_order import Resource
+from ._write_order import OrderedCall, Resource
 
 AsyncKey = str | Callable[[], str | Awaitable[str]]
 E = TypeVar("E", bound=QueengateError)
@@ -174,7 +174,7 @@ class Transport:
             for other in list(self._connections):
                 if other.is_closed():
                     self._connections.pop(other, None)
-            self._connections[loop] = Connections(self.threads, self._timeout / 3, self._ssl_context)
+            self._connections[loop] = Connections(self.threads, self._timeout / 3, self._ssl_context, self.log)
         return self._connections[loop]
 
     def retry(self, retried: Retried = TRANSIENT, notify: Notify | None = None, lease: LeaseTerm | None = None) -> Retry:
@@ -188,9 +188,15 @@ class Transport:
 
         In an outage, the wait lasts about as long as the call's own attempts would have, and then raises.
         """
-        if not writes:
-            return nullcontext()
-        return self.connections().write_order.hold(writes, math.inf if under_lease else self._timeout + self._retry_for)
+        return self.take_turn(OrderedCall(set(writes)), under_lease) if writes else nullcontext()
+
+    def take_turn(self, call: OrderedCall, under_lease: bool = False) -> AbstractAsyncContextManager[None]:
+        """Like `in_order`, for a call that may share its turn."""
+        return self.connections().write_order.hold(call, math.inf if under_lease else self._timeout + self._retry_for)
+
+    def depends_on_caller(self) -> bool:
+        """Whether each caller needs its own request. Instrumentation of aiohttp does, unless the messages carry the trace."""
+        return self.has_key_function or self.connections().traced and not self.tracer.is_active()
 
     async def request(self, method: str, target: str, body: bytes | None = None, *, repeatable: bool = True,
                       wait: float = 0, lease_slot: bool = False, retry: Retry | None = None,

@@ -1,16 +1,26 @@
-"""Runs the calls that write the same job id, key or setting one at a time, in order of arrival.
+"""Runs the calls that write the same job id, key or setting in order of arrival.
 
 Otherwise a slow or retried request could overwrite a newer one.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping
+import bisect
+import logging
+import math
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
+from ._clock import call_later, now
 from ._slots import Slots
 
 Resource = tuple[object, ...]
 """The kind and the names of something that calls overwrite."""
+
+_MAX_SHARED_BYTES = 1 << 20  # of the pushes that take one turn
+_SLOW_WAIT_SECONDS = 1
+_WARNING_INTERVAL_SECONDS = 60
 
 
 def job_resource(queue: str, partition: str | None, transaction_id: str) -> Resource:
@@ -23,37 +33,82 @@ def kv_resources(operation: Mapping[str, object]) -> list[Resource]:
     return [("kv", operation["ns"], operation["key"])] if overwrites else []
 
 
-class _Call:
-    def __init__(self) -> None:
-        self.behind = 0  # in how many queues it is not the first
-        self.woken = asyncio.Event()
+class Extent(NamedTuple):
+    """What the server's limits apply to."""
+
+    size: int = 0
+    delay: float = 0
+
+
+@dataclass(eq=False)
+class OrderedCall:
+    resources: set[Resource]
+    kind: str = ""
+    """If set, the call has one resource, and may take a turn with the calls of this kind next to it."""
+    size: int = 0
+    """What it adds to a shared request, in bytes."""
+    write: Any = None
+    behind: int = 0
+    """In how many queues it waits."""
+    woken: asyncio.Event = field(default_factory=asyncio.Event)
+    shared: Any = None
+    """The turn that sends its write with others."""
 
 
 class WriteOrder:
     """A queue of calls for each resource. A call joins all its queues at once, so calls cannot deadlock."""
 
-    def __init__(self, slots: Slots) -> None:
+    def __init__(self, slots: Slots, log: logging.Logger) -> None:
+        self.accepted: dict[object, Extent] = {}
+        """By kind of resource, the largest overwrite that the server has accepted."""
         self._slots = slots
-        self._queues: dict[Resource, list[_Call]] = {}
+        self._log = log
+        self._queues: dict[Resource, list[OrderedCall]] = {}  # in each, the calls that have started come first
+        self._warned_at = -math.inf
 
     @asynccontextmanager
-    async def hold(self, writes: Iterable[Resource], timeout: float) -> AsyncIterator[None]:
+    async def hold(self, call: OrderedCall, timeout: float) -> AsyncIterator[None]:
         """Waits for the earlier calls, within the limits of a wait for a slot. Later calls wait for the end of the block."""
-        call, resources = _Call(), set(writes)
-        for resource in resources:
+        for resource in call.resources:
             queue = self._queues.setdefault(resource, [])
             call.behind += bool(queue)
             queue.append(call)
         try:
-            await self._slots.wait_while(lambda: call.behind > 0, call.woken, timeout)
+            if call.behind:
+                warning = call_later(_SLOW_WAIT_SECONDS, lambda: self._warn(call))
+                try:
+                    await self._slots.wait_while(lambda: call.behind > 0, call.woken, timeout)
+                finally:
+                    warning.cancel()
             yield
         finally:
-            for resource in resources:
+            for resource in call.resources:
                 queue = self._queues[resource]
                 was_first = queue[0] is call
                 queue.remove(call)
                 if not queue:
                     del self._queues[resource]
-                elif was_first:
+                elif was_first and queue[0].behind:
                     queue[0].behind -= 1
                     queue[0].woken.set()
+
+    def start_followers(self, call: OrderedCall) -> list[OrderedCall]:
+        """Lets the next waiting calls start, as far as they have the kind of this running call. Returns them."""
+        (resource,), size, started = call.resources, call.size, []
+        queue = self._queues[resource]
+        for follower in queue[bisect.bisect(queue, 0, key=lambda each: each.behind):]:
+            size += follower.size
+            if not call.kind or follower.kind != call.kind or size > _MAX_SHARED_BYTES:
+                break
+            follower.behind = 0
+            follower.woken.set()
+            started.append(follower)
+        return started
+
+    def _warn(self, call: OrderedCall) -> None:
+        if call.behind and now() >= self._warned_at + _WARNING_INTERVAL_SECONDS:
+            kind, *names = next(resource for resource in call.resources if self._queues[resource][0] is not call)
+            if kind != "renewal":
+                self._warned_at = now()
+                self._log.warning("a call has waited over a second for earlier writes to the same id or key (%s %r); "
+                                  "the server is slow, or these calls cannot share a request", kind, names)

@@ -1,5 +1,6 @@
 import { encode } from './codec.js';
 import { checkOptions } from './options.js';
+import { writeNewest } from './overwrites.js';
 import { seconds } from './time.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -95,7 +96,23 @@ export class KV<T = unknown> {
   #run(operation: Omit<wire.KVOperation, 'ns'>, options?: CallOptions): Promise<wire.KVResult> {
     const json = encode<wire.KVOperation>({ ...operation, ns: this.namespace });
     const written = kvResource({ ...operation, ns: this.namespace });
+    if (written && operation.op === 'put') return this.#overwrite(written, json, options?.signal);
     const call = { signal: options?.signal, writes: written ? [written] : [] };
     return this.transport.operate('/kv', json, operation.op.startsWith('get'), call);
+  }
+
+  #overwrite(resource: string, json: string, signal: AbortSignal | undefined): Promise<wire.KVResult> {
+    const { transport } = this;
+    return writeNewest<wire.KVResult>(transport, { resource, kind: 'put', signal }, transport.order.accepted.kv, {
+      size: json.length,
+      delayMs: 0,
+      send: (signal) => transport.operate('/kv', json, false, { signal }),
+      replaced: (newer) => ({
+        ...newer,
+        value: 'value' in newer ? (JSON.parse(json) as wire.KVOperation).value : undefined,
+        // No `expect` may match this version. Versions only rise, and 0 would mean an absent key.
+        version: newer.version - 1 || Number.MAX_SAFE_INTEGER,
+      }),
+    });
   }
 }

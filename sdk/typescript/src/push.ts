@@ -38,6 +38,7 @@ export interface EncodedItem extends Encoded {
   delayed?: boolean;
   /** It has `dedupUntil` and no delay. */
   unique?: boolean;
+  dedupUntil?: PushOptions['dedupUntil'];
 }
 
 /** Returns when a timer or a delayed job is due, or undefined if the options do not say. */
@@ -86,14 +87,14 @@ export function encodeItem<T>(
       replace,
     } as const;
     const encoded = encodeMessage(options, traced, (headers) => encode<wire.TimerOperation>({ ...timer, headers }));
-    return { transactionId, resource, delayed: true, ...encoded };
+    return { transactionId, resource, delayed: true, dedupUntil, ...encoded };
   }
   if (replace) throw invalidArgument('replace needs delayMs or at');
   const { json, untraced } = encodeMessage(options, traced, (headers) => {
     const fields = encode<wire.PushItem>({ queue, partition, transactionId, headers, dedupUntil });
     return `${fields.slice(0, -1)},"payload":${payload}}`;
   });
-  return { transactionId, resource, json, untraced, unique };
+  return { transactionId, resource, json, untraced, unique, dedupUntil };
 }
 
 export interface StoreOptions extends CallOptions {
@@ -186,8 +187,8 @@ function toRequests(items: EncodedItem[]): EncodedItem[][] {
 }
 
 /** Whether a single item can have caused the refusal of a request. */
-function causedByItem({ status, code, limit }: QueengateError): boolean {
-  return status === 400 || code === 'timer_horizon_exceeded' || limit?.name === 'partitions';
+export function causedByItem({ status, code, limit }: QueengateError): boolean {
+  return status === 400 || status === 413 || code === 'timer_horizon_exceeded' || limit?.name === 'partitions';
 }
 
 /** Pushes items and returns a result for each. It splits batches that are too large and retries failed items. */

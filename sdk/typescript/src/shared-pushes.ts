@@ -4,9 +4,11 @@ import { QueengateError, UnavailableError } from './errors.js';
 import type { PushResult } from './item.js';
 import { type EncodedItem, requireStored, sendItems, store } from './push.js';
 import { RateLimitRetry, Retry } from './retry.js';
+import { writeTogether } from './shared-writes.js';
 import { onAbort, sleep } from './time.js';
 import type { Span } from './tracing/span.js';
 import type { Transport } from './transport.js';
+import type { OrderedCall } from './write-order.js';
 
 /** Half the smallest burst of a built-in plan. */
 const MAX_SHARED_ITEMS = 50;
@@ -44,10 +46,27 @@ export class SharedPushes {
   push(queue: string, item: EncodedItem, signal: AbortSignal | undefined, span?: Span): Promise<PushResult> {
     const send = () => this.#push(queue, item, signal, span);
     if (!item.resource) return send();
-    return this.transport.inOrder({ writes: [item.resource], signal }, send, (error) => {
-      error.transactionIds = [item.transactionId];
+    const { transport } = this;
+    const fail = (error: unknown): never => {
+      if (error instanceof QueengateError) error.transactionIds = [item.transactionId];
       throw error;
-    });
+    };
+    if (item.delayed || item.unique) {
+      // The server refuses different values of dedupUntil for one id in a request.
+      const kind = `${item.delayed ? 'delayed' : 'unique'} ${item.dedupUntil}`;
+      const call = { resource: item.resource, kind, size: item.json.length, signal };
+      return writeTogether(transport, call, item, (items, signal) =>
+        store(transport, items, { signal, isolate: true }),
+      ).then((result) => requireStored([result])[0] as PushResult, fail);
+    }
+    // On a queue without deduplication each of these pushes is stored, but only if it has a commit of its own. After a
+    // duplicate the waiting ones store nothing, so they may overlap.
+    const sendAndRelease = async (call: OrderedCall) => {
+      const result = await send();
+      if (result.status === 'duplicate') transport.order.startFollowers(call);
+      return result;
+    };
+    return transport.inOrder({ writes: [item.resource], kind: 'push', signal }, sendAndRelease, fail);
   }
 
   async #push(queue: string, item: EncodedItem, signal: AbortSignal | undefined, span?: Span): Promise<PushResult> {

@@ -3,6 +3,7 @@ import { invalidArgument, QueengateError } from './errors.js';
 import { newTransactionId } from './id.js';
 import { type ItemOptions, TIMER_OPTIONS } from './item.js';
 import { checkOptions, signalOf } from './options.js';
+import { writeNewest } from './overwrites.js';
 import { dueTime, type Encoded, encodeMessage } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -73,9 +74,17 @@ export class Timers<T> {
     const span = this.transport.tracer()?.send(this.queue, [options]);
     const send = () => {
       const { json, untraced } = encodeTimer(this.queue, key, data, options, this.payload.codec, span?.inject(options));
-      const repeatUntil = Date.now() + delayOf(options) - this.transport.timeoutMs - REPEAT_MARGIN_MS;
-      const call = { signal: options.signal, repeatUntil, writes: [resource('timer', this.queue, key)] };
-      return this.transport.operate<wire.TimerResult>('/timers', json, false, call, untraced);
+      const { transport } = this;
+      const { partition, signal } = options;
+      const delayMs = delayOf(options);
+      const repeatUntil = Date.now() + delayMs - transport.timeoutMs - REPEAT_MARGIN_MS;
+      const call = { resource: resource('timer', this.queue, key), kind: `schedule ${partition}`, signal };
+      return writeNewest<wire.TimerResult>(transport, call, transport.order.accepted.timer, {
+        size: json.length,
+        delayMs,
+        send: (signal) => transport.operate('/timers', json, false, { signal, repeatUntil }, untraced),
+        replaced: (newer) => newer,
+      });
     };
     const result = await (span ? span.run(send) : send());
     return { messageId: result.messageId, deliverAt: new Date(result.deliverAt) };

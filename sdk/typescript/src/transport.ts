@@ -21,7 +21,7 @@ import { createGuard } from './tracing/guard.js';
 import { type Tracer, tracerSource } from './tracing/tracer.js';
 import { SeenWarnings, WARNINGS_PAGE } from './warnings.js';
 import type * as wire from './wire.js';
-import { WriteOrder } from './write-order.js';
+import { type OrderedCall, WriteOrder } from './write-order.js';
 
 /** Receives the failures that the SDK survives, with the error's text in the message, and advice, which has no error. */
 export interface Logger {
@@ -123,12 +123,12 @@ export class Transport {
   readonly retryMs: number;
   readonly spool: boolean;
   readonly tracer: () => Tracer | undefined;
+  readonly order = new WriteOrder((event) => this.warn(event));
   readonly #base: string;
   readonly #options: ClientOptions;
   readonly #warnings = new SeenWarnings();
   readonly #connections: Connections;
   readonly #slots = { general: new Slots(GENERAL_SLOTS), lease: new Slots(LEASE_SLOTS), none: undefined };
-  readonly #order = new WriteOrder();
   #outageReportedAt = -Infinity;
   #gatewayDownAt = -Infinity;
   #urlWorks = false;
@@ -181,25 +181,27 @@ export class Transport {
    * about as long as the call's own attempts would have. `unsent` then gets the error.
    */
   async inOrder<T>(
-    { writes = [], signal, underLease }: Pick<Call<T>, 'writes' | 'signal' | 'underLease'>,
-    work: () => Promise<T>,
+    { writes = [], signal, underLease, kind }: Pick<Call<T>, 'writes' | 'signal' | 'underLease'> & { kind?: string },
+    work: (call: OrderedCall) => Promise<T>,
     unsent: (error: QueengateError) => T | Promise<T> = (error) => Promise.reject(error),
   ): Promise<T> {
-    const call = this.#order.join(writes);
+    const call = { writes, kind, behind: 0 };
+    this.order.join(call);
     try {
-      if (call.behind > 0) {
-        const timeoutMs = underLease ? Infinity : this.timeoutMs + this.retryMs;
-        const obstacle = 'earlier calls write the same id or key';
-        const error = await waitOrAbort(
-          this.#slots.general.waitFor((grant) => (call.onReady = grant), obstacle, timeoutMs),
-          signal,
-        );
-        if (error) return await unsent(error);
-      }
-      return await work();
+      const error = call.behind > 0 ? await this.awaitTurn(call, signal, underLease) : undefined;
+      return await (error ? unsent(error) : work(call));
     } finally {
-      this.#order.leave(call);
+      this.order.leave(call);
     }
+  }
+
+  /** Waits until a call that has joined the order may start. Resolves to an error if the wait has failed. */
+  async awaitTurn(call: OrderedCall, signal?: AbortSignal, underLease = false): Promise<QueengateError | undefined> {
+    const timeoutMs = underLease ? Infinity : this.timeoutMs + this.retryMs;
+    const obstacle = 'earlier calls write the same id or key';
+    const cancelWarning = this.order.warnIfSlow(call);
+    const waiting = this.#slots.general.waitFor((grant) => (call.onReady = grant), obstacle, timeoutMs);
+    return waitOrAbort(waiting, signal).finally(cancelWarning);
   }
 
   send<T>(call: Call<T>): Promise<Reply<T>> {
@@ -341,7 +343,7 @@ async function waitOrAbort(waiting: Pending<void>, signal?: AbortSignal): Promis
   }
 }
 
-function aborted(outcome: QueengateError['outcome'], cause: unknown): QueengateError {
+export function aborted(outcome: QueengateError['outcome'], cause: unknown): QueengateError {
   return new QueengateError('the call was aborted', { code: 'aborted', outcome, cause });
 }
 

@@ -1,3 +1,10 @@
+import { now, startTimer } from './clock.js';
+
+/** Limits the pushes that take one turn. */
+const MAX_SHARED_LENGTH = 1 << 20;
+const SLOW_WAIT_MS = 1000;
+const WARNING_INTERVAL_MS = 60_000;
+
 /** Names something that calls overwrite, such as a job id or a KV key. */
 export function resource(
   kind: 'job' | 'timer' | 'kv' | 'renewal' | 'queue' | 'group' | 'schedule',
@@ -10,39 +17,84 @@ export function jobResource(queue: string, partition: string | undefined, transa
   return resource('job', queue, partition || 'Default', transactionId);
 }
 
-interface OrderedCall {
-  resources: Set<string>;
-  /** In how many queues it is not the first. */
+/** What the server's limits apply to. */
+export interface Extent {
+  size: number;
+  delayMs: number;
+}
+
+export interface OrderedCall {
+  writes: string[];
+  /** If set, the call has one resource, and may take a turn with the calls of this kind next to it. */
+  kind?: string;
+  /** What it adds to a shared request. */
+  size?: number;
+  /** In how many queues it waits. */
   behind: number;
   /** Is called when `behind` reaches 0. */
   onReady?: () => void;
 }
 
 /**
- * Lets the calls that write a resource run one at a time, in order of arrival. Otherwise a slow or retried request could
- * overwrite a newer one. A call joins all its queues at once, so calls cannot deadlock.
+ * Lets the calls that write a resource run in order of arrival. Otherwise a slow or retried request could overwrite a
+ * newer one. A call joins all its queues at once, so calls cannot deadlock.
  */
 export class WriteOrder {
+  /** By kind of resource, the largest overwrite that the server has accepted. */
+  readonly accepted = { kv: { size: 0, delayMs: 0 }, timer: { size: 0, delayMs: 0 } };
+  /** In each, the calls that have started come first. */
   readonly #queues = new Map<string, OrderedCall[]>();
+  #warnedAt = -Infinity;
 
-  join(resources: string[]): OrderedCall {
-    const call = { resources: new Set(resources), behind: 0 };
-    for (const name of call.resources) {
+  constructor(private readonly warn: (event: string) => void) {}
+
+  join(call: OrderedCall): void {
+    for (const name of new Set(call.writes)) {
       const queue = this.#queues.get(name) ?? [];
       if (queue.push(call) > 1) call.behind++;
       else this.#queues.set(name, queue);
     }
-    return call;
   }
 
   leave(call: OrderedCall): void {
-    for (const name of call.resources) {
+    for (const name of new Set(call.writes)) {
       const queue = this.#queues.get(name) ?? [];
       const at = queue.indexOf(call);
       queue.splice(at, 1);
       const [next] = queue;
       if (!next) this.#queues.delete(name);
-      else if (at === 0 && --next.behind === 0) next.onReady?.();
+      else if (at === 0) advance(next);
     }
   }
+
+  /** Lets the next waiting calls start, as far as they have the kind of this running call. Returns them. */
+  startFollowers<C extends OrderedCall>({ writes: [name = ''], kind, size = 0 }: C): C[] {
+    const started: C[] = [];
+    for (const next of this.#queues.get(name) ?? []) {
+      if (next.behind === 0) continue;
+      size += next.size ?? 0;
+      if (!kind || next.kind !== kind || size > MAX_SHARED_LENGTH) break;
+      advance(next);
+      started.push(next as C);
+    }
+    return started;
+  }
+
+  /** Logs a warning if the call still waits after a second. Returns a function that cancels that. */
+  warnIfSlow(call: OrderedCall): () => void {
+    return startTimer(() => {
+      const blocker = call.writes.find((name) => this.#queues.get(name)?.[0] !== call);
+      const [kind, ...names] = blocker?.split('\0') ?? [];
+      if (!kind || kind === 'renewal' || now() < this.#warnedAt + WARNING_INTERVAL_MS) return;
+      this.#warnedAt = now();
+      this.warn(
+        `a call has waited over a second for earlier writes to the same id or key (${kind} ${JSON.stringify(names)}); ` +
+          'the server is slow, or these calls cannot share a request',
+      );
+    }, SLOW_WAIT_MS);
+  }
+}
+
+function advance(call: OrderedCall): void {
+  if (call.behind > 0 && --call.behind === 0) call.onReady?.();
 }
