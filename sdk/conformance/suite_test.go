@@ -155,6 +155,17 @@ var scenarios = []scenario{
 	{"unique: a waiting call gives up", waitingWriteGivesUp, 0},
 	{"unique: mistakes and older servers", uniqueJobsFailLoudly, 0},
 
+	{"busy: waiting calls take one turn", waitingCallsTakeOneTurn, everyRuntime},
+	{"busy: plain pushes overlap", plainPushesOverlap, 0},
+	{"busy: cancelled calls", cancelledCallsInATurn, everyRuntime},
+	{"busy: refused puts", refusedPutsInATurn, 0},
+	{"busy: key function", keyFunctionSharesNoTurn, 0},
+	{"busy: commits keep their turns and warn once", commitsKeepTheirTurns, 0},
+	{"busy: sequences of delayed jobs", delayedJobModel.check, 0},
+	{"busy: sequences of unique jobs", uniqueJobModel.check, 0},
+	{"busy: sequences of KV writes", keyModel.check, 0},
+	{"busy: sequences of timers", timerModel.check, 0},
+
 	{"timers", timers, everyRuntime},
 	{"schedules", schedules, 0},
 	{"job actions", jobActions, 0},

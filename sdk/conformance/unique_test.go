@@ -101,13 +101,17 @@ func concurrentReplacesKeepOrder(s *session) {
 	}
 }
 
-// In an outage, the calls for one id must not each take their own timeout, one after another.
+// In an outage, the calls for one id must not each take their own timeout, one after another. Different options keep them
+// from sharing one request.
 func waitingWriteGivesUp(s *session) {
 	s.client = fields{"name": s.queue, "retryMs": 1, "timeoutMs": 500}
 	s.inject("/timers", always, hang)
 	var saves []fields
-	for _, version := range numbered(30) {
+	for i, version := range numbered(30) {
 		saves = append(saves, replacement("x", version, hour))
+		if i%3 > 0 {
+			saves[i]["dedupUntil"] = []string{"started", "finished"}[i%3-1]
+		}
 	}
 	unsent := 0
 	for _, r := range s.pushEach(saves).results() {

@@ -28,9 +28,15 @@ func replaceX(data string) fields { return pushVersion(data, fields{"delayMs": h
 
 // pushVersion uses the SDK's method for a single message.
 func pushVersion(data string, options fields) fields {
+	command := pushX(data, options)
+	command["op"], command["concurrency"] = "pushEach", 1
+	return command
+}
+
+func pushX(data string, options fields) fields {
 	item := fields{"data": data, "transactionId": "x"}
 	maps.Copy(item, options)
-	return fields{"op": "pushEach", "items": []fields{item}, "concurrency": 1}
+	return pushOf("push", item)
 }
 
 func scheduleX(data string) fields {

@@ -41,7 +41,7 @@ type command struct {
 		Tracing        *bool
 	}
 	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text   string
-	Raw, Ack, Numbers, Stubborn                                           bool
+	Raw, Ack, Numbers, Stubborn, Ordered                                  bool
 	Batch, Concurrency, Partitions, PayloadBytes, Buffer, Delivery, Count int
 
 	WaitMs, DelayMs, TTLMs, LeaseMs, BackoffMs, TimeoutMs, StopTimeoutMs, DurationMs millis
@@ -106,9 +106,35 @@ func main() {
 			var ctx context.Context
 			ctx, s.stop = context.WithCancel(propagator.Extract(context.Background(), c.Trace))
 			sessions[c.ID] = s
-			go s.serve(ctx)
+			if c.Ordered {
+				s.serveInOrder(ctx)
+			} else {
+				go s.serve(ctx)
+			}
 		}
 	}
+}
+
+// watchedContext reports when a call begins to wait, for its turn or for a response. By then it has its place in the order of writes.
+type watchedContext struct {
+	context.Context
+	onWait func()
+}
+
+func (c watchedContext) Done() <-chan struct{} {
+	c.onWait()
+	return c.Context.Done()
+}
+
+// serveInOrder starts the command, and returns once a later one cannot overtake it.
+func (s *session) serveInOrder(ctx context.Context) {
+	started := make(chan struct{})
+	report := sync.OnceFunc(func() { close(started) })
+	go func() {
+		defer report()
+		s.serve(watchedContext{ctx, report})
+	}()
+	<-started
 }
 
 func (s *session) serve(ctx context.Context) {

@@ -149,7 +149,7 @@ func (s *session) keyValue(ctx context.Context) (any, error) {
 	switch s.Op {
 	case "kvPut":
 		r, err := kv.Do(ctx, client.KVOp{Op: wire.KVPut, Key: s.Key, Value: s.Value, TTL: s.TTLMs.duration(), Expect: s.Expect})
-		return object{"applied": r.Applied, "version": r.Version}, err
+		return object{"applied": r.Applied, "version": r.Version, "value": r.Value}, err
 	case "kvGet":
 		r, err := kv.Get(ctx, s.Key)
 		if !r.Found {

@@ -149,6 +149,8 @@ class Command(logging.Handler):
                            **options(settings, timeout="timeoutMs", retry_for="retryMs", spool="spool", tracing="tracing"))
 
     async def respond(self):
+        if self.fields.get("ordered"):
+            stops[self.fields["id"]] = SimpleNamespace(set=asyncio.current_task().cancel)
         if "trace" in self.fields:
             recorder.enter(self.fields["trace"])
         try:
@@ -164,6 +166,8 @@ class Command(logging.Handler):
                     await self.call(client.close)
         except Exception as error:
             write(id=self.fields["id"], error=error_fields(error))
+        except asyncio.CancelledError:
+            write(id=self.fields["id"], error={"message": "cancelled", "code": "aborted", "outcome": "unknown"})
         else:
             write(id=self.fields["id"], result=result)
         del stops[self.fields["id"]]
@@ -175,6 +179,8 @@ class Command(logging.Handler):
         reading = options(c, group="group", start="from", batch="batch", partition="partition")
         match c["op"]:
             case "push":
+                if c.get("ordered") and len(c["items"]) == 1:
+                    return [result_fields(await call(queue.push, **item_arguments(c["items"][0])))]
                 items = [queengate.Item(**item_arguments(item)) for item in c["items"]]
                 return [result_fields(result) for result in await call(queue.push_many, items)]
             case "pushEach":
@@ -260,7 +266,7 @@ class Command(logging.Handler):
                 return [schedule.name for schedule in await self.collect(client.schedules().list())]
             case "kvPut":
                 result = await call(kv.put, c["key"], c["value"], ttl=ttl(c), expect=c.get("expect"))
-                return {"applied": result.applied, "version": result.version}
+                return {"applied": result.applied, "version": result.version, "value": result.value}
             case "kvGet":
                 entry = await call(kv.get, c["key"])
                 return entry and {"value": entry.value, "version": entry.version}
@@ -488,7 +494,8 @@ async def main(kind):
             if stop := stops.get(fields["id"]):
                 stop.set()
         else:
-            task = asyncio.create_task(kind(fields).respond())
+            # Threads start in no certain order, and cannot be cancelled.
+            task = asyncio.create_task((Async if fields.get("ordered") else kind)(fields).respond())
             running.add(task)
             task.add_done_callback(running.discard)
     os._exit(0)  # without waiting for commands that still run

@@ -27,7 +27,7 @@ import {
 } from '../src/index.js';
 
 const BAD_PAYLOADS = { nan: { n: NaN }, surrogate: '😀'.slice(0, 1), missing: undefined };
-const consumers = new Map<number, AbortController>();
+const stops = new Map<number, AbortController>();
 const waitingHandlers = new Map<number, (reply: Reply) => void>();
 let deliveries = 0;
 
@@ -219,11 +219,17 @@ async function run(c: Command): Promise<unknown> {
   });
   const kv = qg.kv(c.ns);
   const subscription = { group: c.group, from: c.from, partition: c.partition } as Subscription;
+  const stop = new AbortController();
+  if (c.ordered || c.op === 'consume') stops.set(c.id, stop);
+  const signal = c.ordered ? stop.signal : undefined;
   switch (c.op) {
     case 'push': {
       const [first, second] = c.items;
-      if (first && !second) return [await queue.push(payload(first), pushOptions(first))];
-      return queue.pushMany(c.items.map((item) => ({ ...pushOptions(item), data: payload(item) })));
+      if (first && !second) return [await queue.push(payload(first), { ...pushOptions(first), signal })];
+      return queue.pushMany(
+        c.items.map((item) => ({ ...pushOptions(item), data: payload(item) })),
+        { signal },
+      );
     }
     case 'pushEach':
       return pushEach(queue, c);
@@ -262,8 +268,6 @@ async function run(c: Command): Promise<unknown> {
     case 'redrive':
       return queue.deadLetters.redrive();
     case 'consume': {
-      const stop = new AbortController();
-      consumers.set(c.id, stop);
       const { concurrency, batch, leaseMs, backoffMs: backoff, timeoutMs, stopTimeoutMs } = c;
       const options: ConsumeOptions = {
         ...subscription,
@@ -277,18 +281,18 @@ async function run(c: Command): Promise<unknown> {
       return queue.consume({ ...options, signal: stop.signal }, (message) => handle(qg, c, message));
     }
     case 'transaction':
-      return qg.transaction((tx) => addSteps(tx, c.steps));
+      return qg.transaction((tx) => addSteps(tx, c.steps), { signal });
     case 'configure':
       return queue.configure(c.options);
     case 'schedule':
-      await queue.timers.schedule(c.key, payload(c.item), timerOptions(c.item, c.delayMs));
+      await queue.timers.schedule(c.key, payload(c.item), { ...timerOptions(c.item, c.delayMs), signal });
       return null;
     case 'timer':
       return queue.timers.get(c.key);
     case 'timers':
       return collect(queue.timers.list({ prefix: c.prefix }), (timer) => timer.key);
     case 'cancelTimer':
-      return queue.timers.cancel(c.key);
+      return queue.timers.cancel(c.key, { signal });
     case 'pause':
       return queue.pause({ group: c.group });
     case 'resume':
@@ -308,7 +312,7 @@ async function run(c: Command): Promise<unknown> {
     case 'retryAllJobs':
       return queue.jobs.retryAll({ group: c.group });
     case 'cancelJob':
-      return queue.jobs.cancel(jobRef(c));
+      return queue.jobs.cancel(jobRef(c), { signal });
     case 'cancelFirstJob':
       for await (const job of queue.jobs.list(c.state, { group: c.group })) return queue.jobs.cancel(job);
       return null;
@@ -329,13 +333,13 @@ async function run(c: Command): Promise<unknown> {
     case 'listSchedules':
       return collect(qg.schedules.list(), (schedule) => schedule.name);
     case 'kvPut':
-      return kv.put(c.key, c.value, { ttlMs: c.ttlMs, expect: c.expect });
+      return kv.put(c.key, c.value, { ttlMs: c.ttlMs, expect: c.expect, signal });
     case 'kvGet':
       return kv.get(c.key);
     case 'kvIncr':
       return (await kv.incr(c.key, c.delta, { ttlMs: c.ttlMs })).value;
     case 'kvDelete':
-      return kv.delete(c.key);
+      return kv.delete(c.key, { signal });
     case 'kvList':
       return collect(kv.list(c.prefix), (entry) => entry.key);
     case 'lock': {
@@ -365,7 +369,7 @@ async function run(c: Command): Promise<unknown> {
 for await (const line of createInterface({ input: process.stdin })) {
   const command = JSON.parse(line) as Command & Reply;
   const { id, op } = command;
-  if (op === 'stop') consumers.get(id)?.abort();
+  if (op === 'stop') stops.get(id)?.abort();
   else if (op === 'reply') waitingHandlers.get(command.delivery)?.(command);
   else {
     (recorder?.within(command.trace ?? {}, () => run(command)) ?? run(command)).then(

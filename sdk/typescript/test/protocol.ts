@@ -68,6 +68,7 @@ export interface Command extends Omit<Step, 'queue'> {
   timeoutMs?: number;
   stopTimeoutMs?: number;
   stubborn?: boolean;
+  ordered?: boolean;
   options: Partial<QueueSettings>;
   prefix: string;
   expect?: number;
