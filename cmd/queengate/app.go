@@ -112,6 +112,9 @@ func printUsage(w io.Writer) {
 // declares flags that are no settings and may be nil; only a command with extra takes further arguments.
 func (in *invocation) load(extra func(*flag.FlagSet)) (*config.Config, error) {
 	c, set := config.New()
+	if in.command == "up" {
+		c.Gateway.DrainDelay = 0 // clients have no other gateway to go to
+	}
 	req, err := set.Load(in.command, in.args, in.environ, in.stderr, extra)
 	if errors.Is(err, flag.ErrHelp) {
 		return nil, err

@@ -85,6 +85,7 @@ func TestTheFormsOfAskingChangeNothing(t *testing.T) {
 		"help":           {[]string{"help"}, "check-config"},
 		"version":        {[]string{"version"}, "queengate "},
 		"print":          {[]string{"up", "--print-config", "--http", ":1"}, `http: ":1" # flag --http`},
+		"delay of up":    {[]string{"up", "--print-config"}, `drain_delay: "0s"`},
 		"check":          {[]string{"up", "--check-config"}, "the settings are valid"},
 		"check-config":   {[]string{"check-config", "up", "--redis", "redis://:hunter2@h"}, `url: "redacted" # flag --redis`},
 		"flags in print": {[]string{"migrate", "--print-config", "--postgres", "host=x password=hunter2"}, `dsn: "redacted" # flag --postgres`},

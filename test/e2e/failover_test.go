@@ -23,7 +23,7 @@ func TestFleetFollowsRepeatedFailovers(t *testing.T) {
 	primary := pgtest.NewServer(t, nil)
 	standby := primary.Standby()
 	dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%d,%d user=postgres dbname=postgres target_session_attrs=read-write", primary.Port, standby.Port)
-	f := startFleet(t, 64, stack.Options{DSN: dsn, Env: []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"}})
+	f := startFleet(t, 64, stack.Options{DSN: dsn, Env: []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s"}})
 
 	var logs [6][]logRecord // the expected contents of each queue
 	write := func(id string) {

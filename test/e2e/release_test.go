@@ -49,7 +49,7 @@ func startRelease(t *testing.T, binary, dir string) *system {
 // startGatewayOf starts another gateway for s, whose data is in dir, and returns its URL.
 func startGatewayOf(t *testing.T, binary string, s *system, dir, gatewayDir string) (*launch.Process, string) {
 	addr := testkit.FreeAddr(t)
-	env := []string{"QUEENGATE_POSTGRES_DSN=" + s.proc.Credentials.PostgresDSN, "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "keys/cell.key")}
+	env := []string{"QUEENGATE_POSTGRES_DSN=" + s.proc.Credentials.PostgresDSN, "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "keys/cell.key"), stack.NoDrainDelay}
 	g := &stack.Server{Binary: binary, Command: "gateway", Ops: testkit.FreeAddr(t), Env: env, Args: []string{"--data", gatewayDir, "--http", addr}}
 	stack.StartServers(t, g)
 	t.Cleanup(g.Kill)

@@ -20,6 +20,9 @@ import (
 // not valid yet.
 const NoAuthThrottle = "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0"
 
+// NoDrainDelay makes a gateway stop at once. The gateways of a stack have it.
+const NoDrainDelay = "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"
+
 // Options describes a stack. The zero value is `queengate up` with default settings, on a clone of a migrated database.
 type Options struct {
 	Env        []string // settings of every process
@@ -144,7 +147,7 @@ func (s *Stack) NewGateway(t testing.TB) *Server {
 	ReserveCore(t)
 	g := &Server{Command: "gateway", Binary: s.Binary, Addr: testkit.FreeAddr(t), Ops: testkit.FreeAddr(t), Dir: testkit.ScratchDir(t)}
 	g.Args = []string{"--http", g.Addr, "--https", "off", "--data", g.Dir}
-	g.Env = s.settings("QUEENGATE_GATEWAY_CELL_KEY_FILE=" + s.CellKey())
+	g.Env = s.settings("QUEENGATE_GATEWAY_CELL_KEY_FILE="+s.CellKey(), NoDrainDelay)
 	return g
 }
 

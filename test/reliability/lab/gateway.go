@@ -202,6 +202,8 @@ func (g *Gateway) environment() []string {
 	}
 	if g.lab.cfg.Rolling() {
 		env = append(env, "QUEENGATE_GATEWAY_DRAIN_DELAY="+balancerDrainDelay)
+	} else {
+		env = append(env, "QUEENGATE_GATEWAY_DRAIN_DELAY=0s")
 	}
 	if g.lab.cfg.Quota != "" {
 		env = append(env, "QUEENGATE_QUOTA_MODE="+g.lab.cfg.Quota)

@@ -56,13 +56,13 @@ func defaults() *Config {
 		Quota: Quota{Mode: ModeAuto, Budget: 25 * time.Millisecond, Fleet: 1},
 		Gateway: Gateway{
 			SharedHosts: []string{"localhost", "127.0.0.1", "::1"}, MaxBodyBytes: 16 << 20, MaxConns: 50_000, MaxInFlight: 1024,
-			LongPollMax: 90 * time.Second, DrainTime: 25 * time.Second, IssuerRefresh: 15 * time.Minute, IssuerMaxAge: 24 * time.Hour,
+			LongPollMax: 90 * time.Second, DrainDelay: defaultDrainDelay, DrainTime: 25 * time.Second, IssuerRefresh: 15 * time.Minute, IssuerMaxAge: 24 * time.Hour,
 			BookMaxAge: plans.DefaultMaxAge, WipeSettle: 3 * time.Minute, Edge: defaultEdge, Metering: true, Multiplex: true,
 		},
 		Broker: Broker{
 			Addr: "127.0.0.1:6632", Cell: "local", Tenancy: true, MaxBodyBytes: 64 << 20, MaxParked: 50_000,
 			MaxPendingBytes: 256 << 20, WindowBatch: 100,
-			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: 2 * time.Second, DrainTime: 20 * time.Second,
+			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: defaultDrainDelay, DrainTime: 20 * time.Second,
 			Autopilot: "on", AutopilotBatch: 100, AutopilotDwellPops: 16,
 			SpoolMaxBytes: 1 << 30, BundlePartitions: 256,
 			MemoryMB: 380, DedupCacheMB: shareOfMemory, LeaseCacheMB: shareOfMemory, SegmentCacheMB: shareOfMemory,
@@ -131,6 +131,9 @@ const StopBudget = 90 * time.Second
 
 // drainBudget is the part of StopBudget that draining requests may take.
 const drainBudget = StopBudget - 10*time.Second
+
+// defaultDrainDelay lets responses close the busy connections, so that none is closed under a request.
+const defaultDrainDelay = 2 * time.Second
 
 // checkDrain refuses a drain that StopBudget would cut short. part is the section of the settings.
 func checkDrain(part string, delay, drain time.Duration) error {

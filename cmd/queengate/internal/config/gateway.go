@@ -57,9 +57,14 @@ func (c *Gateway) declare(s *conf.Set) {
 	s.Bool(&c.Multiplex, "multiplex", "Send small pushes and acks over one connection per broker. Turn it off if a broker's address is a TCP load balancer, which would send them all to one broker.")
 	s.Bool(&c.OfferServer, "offer_server", "Offer this program at /sdk/, so that tenants can run a private server in their tests. The download needs no key.")
 	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves cached clusters, plans and keys while the control database is unavailable, also across restarts. Afterwards it refuses all requests.", time.Minute, plans.DefaultMaxAge)
-	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice.", 0, 5*time.Minute)
+	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice and clients reconnect elsewhere. For `up`, the default is 0s.", 0, 5*time.Minute)
 	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))
-	s.Check(func() error { return checkDrain("gateway", c.DrainDelay, c.DrainTime) })
+	s.Check(func() error {
+		if c.DrainDelay == defaultDrainDelay { // the longest drain_time is valid without setting the delay
+			c.DrainDelay = min(c.DrainDelay, drainBudget-c.DrainTime)
+		}
+		return checkDrain("gateway", c.DrainDelay, c.DrainTime)
+	})
 	s.Duration(&c.WipeSettle, "wipe_settle", "Delay before a deleted cluster's cell is checked once more; brokers flush buffered data within two minutes.", 0, 24*time.Hour)
 	s.String(&c.JWTIssuer, "jwt_issuer", "Issuer that session tokens must name. Required with gateway.jwt_secret, gateway.jwt_public_key or gateway.jwt_keys.", conf.Env("QUEEN_PROXY_JWT_ISS"))
 	s.String(&c.JWTAudience, "jwt_audience", "Audience that session tokens must name; without one, any.", conf.Env("QUEEN_PROXY_JWT_AUD"))

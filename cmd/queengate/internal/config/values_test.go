@@ -59,3 +59,14 @@ func TestAnUnreadableSettingIsRefusedWithItsCause(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultDrainDelayLeavesEveryDrainTimeValid(t *testing.T) {
+	t.Parallel()
+	for drainTime, want := range map[string]time.Duration{"25s": 2 * time.Second, "79s": time.Second, "80s": 0} {
+		c := defaults()
+		_, err := settings(c).Load("up", nil, []string{"QUEENGATE_GATEWAY_DRAIN_TIME=" + drainTime}, io.Discard, nil)
+		if err != nil || c.Gateway.DrainDelay != want {
+			t.Errorf("drain_time %s: got the delay %v and %v, want %v", drainTime, c.Gateway.DrainDelay, err, want)
+		}
+	}
+}
