@@ -40,8 +40,8 @@ type ConsumeOptions struct {
 // Consume pops messages of a queue and passes them to h one by one, until ctx ends. On an ordered queue, each partition's
 // come in order. It renews the lease while h runs, and settles finished messages about every second and at the end of a
 // batch. If that fails until the lease ends, it reports the error, and the messages are delivered again. While the server
-// reports an outage, a running handler keeps an expired lease for up to ten minutes, and the rest of its batch waits for a
-// renewal. Workers share their polls and acks, but each has its own lease.
+// reports an outage or, on an unordered queue, no gateway runs, a running handler keeps an expired lease for up to ten
+// minutes, and the rest of its batch waits for a renewal. Workers share their polls and acks, but each has its own lease.
 //
 // When ctx ends, Consume gives its polls a second to respond, waits for running handlers, settles their messages, releases
 // the others and returns nil. It stops in the same way and returns the [*Error] when a pop gets a 4xx other than 429, as for

@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,18 +17,25 @@ func TestLeaseDuringAnOutage(t *testing.T) {
 	const m = time.Minute
 	report := refused(503, "database_unavailable", "none")
 	report.retryAfter = "300"
+	noGateway := answer{err: syscall.ECONNREFUSED}
 	for name, tt := range map[string]struct {
 		fault                   answer
 		outage, work, cancelled time.Duration
-		ownAck, itemError       bool
+		ownAck, itemError, job  bool
 	}{
-		"a long job goes on":          {fault: report, outage: 5 * m, work: 6 * m},
-		"an ack is retried":           {fault: report, outage: 5 * m},
-		"a handler's ack is retried":  {fault: report, outage: 5 * m, ownAck: true},
-		"an item's error is retried":  {fault: answer{err: errBroken}, outage: 5 * m, itemError: true},
-		"reports add ten minutes":     {fault: report, outage: time.Hour, work: time.Hour, cancelled: 10*m + m/2},
-		"an overload is not a report": {fault: refused(503, "broker_overloaded", "none"), outage: 5 * m, work: 6 * m, cancelled: m / 2},
-		"silence is not a report":     {fault: answer{err: errBroken, after: time.Hour}, outage: 5 * m, work: 6 * m, cancelled: m / 2},
+		"a long job goes on":                {fault: report, outage: 5 * m, work: 6 * m},
+		"an ack is retried":                 {fault: report, outage: 5 * m},
+		"a handler's ack is retried":        {fault: report, outage: 5 * m, ownAck: true},
+		"an item's error is retried":        {fault: answer{err: errBroken}, outage: 5 * m, itemError: true},
+		"reports add ten minutes":           {fault: report, outage: time.Hour, work: time.Hour, cancelled: 10*m + m/2},
+		"an overload is not a report":       {fault: refused(503, "broker_overloaded", "none"), outage: 5 * m, work: 6 * m, cancelled: m / 2},
+		"silence is not a report for a job": {fault: answer{err: errBroken, after: time.Hour}, job: true, outage: 5 * m, work: 6 * m, cancelled: m / 2},
+		"no gateway: a long job goes on":    {fault: noGateway, job: true, outage: 5 * m, work: 6 * m},
+		"no gateway: for ten minutes":       {fault: noGateway, job: true, outage: time.Hour, work: time.Hour, cancelled: 10*m + m/2},
+		"no gateway: order comes first":     {fault: noGateway, outage: 5 * m, work: 6 * m, cancelled: m / 2},
+		"no gateway: an ack is retried":     {fault: noGateway, outage: 5 * m},
+		"no network is not a report":        {fault: answer{err: syscall.ENETUNREACH}, job: true, outage: 5 * m, work: 6 * m, cancelled: m / 2},
+		"silence is not a report":           {fault: answer{err: errBroken, after: time.Hour}, outage: 5 * m, work: 6 * m, cancelled: m / 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -35,6 +43,9 @@ func TestLeaseDuringAnOutage(t *testing.T) {
 				var log strings.Builder
 				var ackedAt, cancelled time.Duration
 				b := &broker{pops: []answer{delivered(m/2, "a/1")}, onAck: func(r request) answer { ackedAt = r.at; return acked(r) }}
+				if tt.job {
+					b.pops[0].body = strings.Replace(b.pops[0].body, `"offset"`, `"unordered":true,"offset"`, 1)
+				}
 				c, s := start(t, func(n int, r request) answer {
 					switch {
 					case r.at >= tt.outage || strings.HasPrefix(r.line, "GET"):

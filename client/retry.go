@@ -11,7 +11,8 @@ import (
 )
 
 // Retry says how often and how patiently a call is repeated. The zero value means the defaults. Renewals, acks and
-// commits of a consumer's messages are also retried beyond these limits, for as long as their lease lasts.
+// commits of a consumer's messages are also retried beyond these limits, for as long as their lease lasts. An ack
+// without a response is retried for ten minutes more, unless the consumer is stopping.
 type Retry struct {
 	// Attempts limits the requests of a call that fail with 5xx or get no response; 1 turns these retries off. With
 	// several URLs, each attempt goes to one that is not known to fail.

@@ -89,6 +89,7 @@ func TestCeleryFaults(t *testing.T) {
 		"healthy_tasks_need_no_marker": {"prefork", "gevent"}, "cancel_during_the_ack": {"prefork", "threads"},
 		"crashing_task": {"solo"}, "rate_limited_ack": {"gevent"}, "ack_that_never_arrives": {"prefork"},
 		"replaced_children": {"prefork"}, "worker_error_during_the_ack": {"prefork"}, "shared_renewals": {"prefork"},
+		"shutdown_without_a_gateway": {"prefork"},
 	} {
 		for _, pool := range pools {
 			run("starts.Starts."+name, pool, fields{}, nil)

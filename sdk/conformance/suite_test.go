@@ -144,6 +144,11 @@ var scenarios = []scenario{
 	{"outage: reports end", outageReportsEnd, slow},
 	{"outage: shutdown", shutdownDuringOutage, slow},
 	{"outage: degraded polls are logged", degradedPollsAreLogged, 0},
+	{"no gateway: connections are closed", jobsOutlastGateway(closeConnection), everyRuntime | slow},
+	{"no gateway: error page of a proxy", jobsOutlastGateway(badGateway), slow},
+	{"no gateway: ordered batch", orderedBatchWithoutGateway, slow},
+	{"no gateway: silence", silentGateway, slow},
+	{"no gateway: shutdown", shutdownWithoutGateway, slow},
 
 	{"delayed: every way to push", delayedPushes, everyRuntime},
 	{"delayed: jobs and timers for one time keep their order", oneTimeKeepsOrder, 0},

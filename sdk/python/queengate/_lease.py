@@ -42,10 +42,10 @@ class Lease:
         self.deferred: dict[int, Ack] = {}  # by position
         self.deferred_at = math.inf  # of the first
         self.deferred_sent = False
+        self.acks_limited: Callable[[], bool] = lambda: False
         self._handled = 0
         self._request_failed = False  # so the server may have completed more than `acked`
         self._close_callbacks: list[Callable[[], object]] = []
-        self._stop_checks: list[Callable[[], bool]] = []
 
     @property
     def live(self) -> bool:
@@ -83,12 +83,9 @@ class Lease:
     def note_unknown_ack(self) -> None:
         self.ack_unknown = True
 
-    def add_stop_check(self, check: Callable[[], bool]) -> None:
-        """Adds a function that reports a shutdown, during which acks do not wait for a gateway to return."""
-        self._stop_checks.append(check)
-
-    def stopping(self) -> bool:
-        return any(check() for check in self._stop_checks)
+    def limit_acks(self, when: Callable[[], bool]) -> None:
+        """Sets when acks must not wait for a gateway to return, as during a shutdown."""
+        self.acks_limited = when
 
     def on_close(self, callback: Callable[[], object]) -> None:
         """Adds a function to call when the consumer has lost the lease, or its last ack has succeeded or failed for good."""

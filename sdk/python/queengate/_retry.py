@@ -50,13 +50,13 @@ class LeaseTerm(NamedTuple):
     expiry: float
     outages: Outages
     unordered: bool = False
-    stopping: Callable[[], bool] | None = None  # set for an ack
+    limited: Callable[[], bool] | None = None  # set for an ack; see Lease.limit_acks
 
     def deadline(self, error: QueengateError) -> float:
         """A late ack is at worst refused, so it waits for a gateway on any queue, unless that would delay a shutdown."""
-        if not self.stopping:
+        if not self.limited:
             return self.outages.deadline(self.length, self.expiry, self.unordered)
-        patient = not self.stopping()
+        patient = not self.limited()
         if patient and not error.status:
             return self.expiry + _MAX_OUTAGE_SECONDS
         return self.outages.deadline(self.length, self.expiry, patient)

@@ -42,7 +42,7 @@ class Worker:
         try:
             while lease:
                 self._lease, self._completing, self.runner.lease_lost, self._blocks.longest = lease, False, False, 0
-                lease.add_stop_check(self._sub.is_stopping)
+                lease.limit_acks(self._sub.is_stopping)
                 self._start_tasks()
                 end_batch = self._backlog.begin(lease)
                 with closing(lease):

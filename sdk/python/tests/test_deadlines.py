@@ -1,6 +1,7 @@
 """Slots, budgets and lease deadlines. Their limits are minutes long, so these tests move the clock."""
 
 import asyncio
+import socket
 import unittest
 from unittest import mock
 
@@ -74,14 +75,33 @@ class DeadlinesTest(unittest.IsolatedAsyncioTestCase):
         await self.advance(500)
         self.assertEqual(await self.seconds_until_given_up(retry, LIMITED), 120)
 
-    async def test_ack_is_retried_until_its_budget_and_its_lease_deadline_have_passed(self):
+    async def test_commit_is_retried_until_its_budget_and_its_lease_deadline_have_passed(self):
         for length, error, expected in ((9, NO_RESPONSE, 30), (90, NO_RESPONSE, 90), (9, OUTAGE, 609)):
             with self.subTest(length=length, code=error.code):
                 retry = Retry(30, lease=LeaseTerm(length, self.now + length, self.outages))
                 self.assertEqual(await self.seconds_until_given_up(retry, error), expected)
 
+    async def test_ack_without_a_response_is_retried_for_ten_minutes_unless_the_consumer_stops(self):
+        for stopping, expected in ((lambda: False, 609), (lambda: True, 30)):
+            retry = Retry(30, lease=LeaseTerm(9, self.now + 9, self.outages, limited=stopping))
+            self.assertEqual(await self.seconds_until_given_up(retry, NO_RESPONSE), expected)
+
 
 class ConnectionsTest(unittest.IsolatedAsyncioTestCase):
+    async def test_refused_connection_prolongs_only_unordered_leases(self):
+        def refuse_key():
+            raise ConnectionRefusedError
+
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            for key, prolongs in (("key", True), (refuse_key, False)):
+                async with AsyncQueengate(f"http://127.0.0.1:{unused.getsockname()[1]}", key, retry_for=0) as qg:
+                    with self.assertRaises(UnavailableError):
+                        await qg._transport.request("POST", "lease/1/extend", b"{}", lease_slot=True)
+                    expiry = _retry.now() - 1
+                    deadlines = [qg._transport.outages.deadline(300, expiry, unordered) for unordered in (True, False)]
+                    self.assertEqual([deadline > expiry for deadline in deadlines], [prolongs, False])
+
     async def test_timeout_replaces_the_connections_but_lets_other_requests_finish(self):
         polling, finish = asyncio.Event(), asyncio.Event()
 

@@ -80,6 +80,23 @@ await it('ends the wait for a slot when the caller cancels', async () => {
   assert.equal(requests.filter((signal) => signal?.aborted).length, GENERAL_SLOTS);
 });
 
+await it('lets a refused connection postpone the loss of an unordered lease only', async () => {
+  const refuse = () => Promise.reject(new Error('connect ECONNREFUSED 127.0.0.1:1'));
+  const noRoute = () => Promise.reject(new Error('connect ENETUNREACH 127.0.0.1:1'));
+  const cases = [
+    [{ fetch: refuse }, true],
+    [{ fetch: noRoute }, false],
+    [{ key: refuse }, false],
+  ] as const;
+  for (const [options, postponed] of cases) {
+    const transport = new Transport({ url, retryMs: 0, ...options });
+    await assert.rejects(transport.send({ method: 'POST', path: '/lease/1/extend', underLease: true }));
+    const renewedAt = now() - 301_000;
+    const kept = [true, false].map((unordered) => transport.leaseDeadline(renewedAt, 300_000, unordered) > now());
+    assert.deepEqual(kept, [postponed, false]);
+  }
+});
+
 await it('lets outage reports postpone the loss of a lease by at most ten minutes', () => {
   const transport = new Transport({ url });
   const time = Math.floor(now());

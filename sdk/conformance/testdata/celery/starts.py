@@ -87,6 +87,16 @@ class Starts(Scenario):
         second.await_log(DROPPED)
         self.check_runs(second, "once")
 
+    def shutdown_without_a_gateway(self):
+        """The ack of a finished task would otherwise be retried for ten minutes."""
+        worker = self.first_worker(task_ignore_result=True)
+        block_late.delay("late")
+        until(runs)
+        with fault("cut", "/pop|/lease|/ack"):
+            finish("late")
+            until(lambda: requests("/ack"))
+            self.stop(worker)
+
     def lost_response_without_kv(self):
         self.queue.configure(unordered=True)
         worker = self.first_worker(task_ignore_result=True)

@@ -25,12 +25,6 @@ def _revoked_ids() -> Any:
     return state.revoked if state else set()
 
 
-def _worker_stopping() -> bool:
-    """Celery waits for the acks of starting tasks before it stops its consumers."""
-    state = sys.modules.get("celery.worker.state")
-    return state is not None and any(code is not None and code is not False for code in (state.should_stop, state.should_terminate))
-
-
 class Consumers:
     """Its methods run on the SDK's event loop."""
 
@@ -82,7 +76,6 @@ class Consumers:
             consumer.resize(self.prefetch.share(name))
 
     async def _handle(self, queue: AsyncQueue[Envelope], message: AsyncMessage[Envelope]) -> None:
-        message._delivery.lease.add_stop_check(_worker_stopping)
         self._client.queues.check_delivery(queue, message)
         if self._outcomes.repeat(message):
             return

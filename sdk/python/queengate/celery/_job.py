@@ -56,6 +56,7 @@ class Job:
             return False
         lease, closed = self.message._delivery.lease, asyncio.Event()
         lease.on_close(closed.set)
+        lease.limit_acks(lambda: True)  # no work is lost yet, and Celery cannot stop while it waits
         self.end(None)
         await closed.wait()
         if lease.acked:
