@@ -93,7 +93,8 @@ def lease_retry(transport: Transport, leases: Iterable[Lease], retried: Retried 
     """Returns the budget of an ack, a renewal or a commit. It follows the first of its leases that a consumer holds."""
     for lease in leases:
         if lease.length and lease.held:
-            term = LeaseTerm(lease.length, lease.expiry, transport.outages, lease.unordered, None if commit else lease.acks_limited)
+            limited = None if commit else lease.acks_limited
+            term = LeaseTerm(lease.length, lease.expiry, transport.outages, lease.unordered, limited)
             return transport.retry(retried, lease.warn_of_retry, term)
     return transport.retry(retried)
 

@@ -27,7 +27,6 @@ class Lease:
 
     def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None, age: float = 0) -> None:
         self.messages = messages
-        self.unordered = bool(messages[0].get("unordered"))
         self.length = length
         self.warn_of_retry = warn_of_retry
         self.expiry = now() + length
@@ -46,6 +45,10 @@ class Lease:
         self._handled = 0
         self._request_failed = False  # so the server may have completed more than `acked`
         self._close_callbacks: list[Callable[[], object]] = []
+
+    @property
+    def unordered(self) -> bool:
+        return bool(self.messages[0].get("unordered"))
 
     @property
     def live(self) -> bool:
