@@ -37,7 +37,7 @@ type Gateway struct {
 	ops    string // the operators' port
 	kafka  string
 	broker string // see Config.AllInOne
-	pinned bool // see Config.PinnedGateway
+	pinned bool   // see Config.PinnedGateway
 	starts atomic.Int32
 }
 
