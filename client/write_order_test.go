@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -43,4 +44,32 @@ func TestWritesToOneIDWaitForEachOther(t *testing.T) {
 			t.Errorf("the client still tracks %v", c.writes.queues)
 		}
 	})
+}
+
+func TestABusyKeyTakesTwoRoundTripsAtAnyRate(t *testing.T) {
+	t.Parallel()
+	const roundTrip, puts = 20 * time.Millisecond, 400
+	for _, perSecond := range []int{80, 8000} {
+		synctest.Test(t, func(t *testing.T) {
+			c, s := start(t, func(n int, _ request) answer {
+				return answer{status: 200, body: fmt.Sprintf(`{"results":[{"applied":true,"version":%d}]}`, n+1), after: roundTrip}
+			})
+			c.pushes.enabled = true // despite the test's transport
+			var calls sync.WaitGroup
+			for i := range puts {
+				calls.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), 2*roundTrip+time.Millisecond)
+					defer cancel()
+					if _, err := c.KV("n").Put(ctx, "x", i, time.Hour); err != nil {
+						t.Errorf("put %d of %d a second: %v", i, perSecond, err)
+					}
+				})
+				time.Sleep(time.Second / time.Duration(perSecond))
+			}
+			calls.Wait()
+			if sent := s.seen(); !strings.Contains(sent[len(sent)-1].body, `"value":399`) || len(c.writes.queues) > 0 {
+				t.Errorf("the last request is %s, and the client still tracks %v", sent[len(sent)-1].body, c.writes.queues)
+			}
+		})
+	}
 }

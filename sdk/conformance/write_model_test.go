@@ -90,7 +90,7 @@ var (
 			return pushOf("push", replacement("x", "older", hour), replacement("x", data, hour))
 		}, overwrites("queued queued")},
 		asTransaction(func(data string) fields { return fields{"op": "push", "item": replacement("x", data, hour)} }),
-		oversized(debounceX), removes("cancelJob", "delayed", "job_not_found"),
+		oversized(debounceX), removes("cancelJob", "delayed", "not_found"),
 	}}
 	uniqueJobModel = writeModel{readState("waiting"), []modelCall{
 		{6, uniqueX, keepsFirst},

@@ -1,4 +1,7 @@
-"""Lets consecutive waiting calls of one kind take a single turn, so that a busy id or key is not limited to one per round trip."""
+"""Lets consecutive waiting calls of one kind take a single turn.
+
+Otherwise a busy id or key would be limited to one call per round trip.
+"""
 
 import asyncio
 import copy
