@@ -35,21 +35,22 @@ func appendHashes(dst, hashes, idRanges []byte, matches []Dup) []byte {
 // the database's clock steps back in between.
 const skewSlack = 5 * time.Second
 
-// No lock. Index: log_txns_pkey from the row that covers the bound, else from the first. One snapshot serves the
+// No lock. Index: log_txns_pkey from the row that covers the page's first offset, which is within the window. One snapshot serves the
 // partition row and the sidecar rows, and a push commits both together: every row up to the page's end is among them.
 // The lateral join keeps the index's order, where an outer ORDER BY would sort the page again.
 var sidecar = hotStatement("sidecar", `SELECT p.last_offset, page.last, t.*
 FROM queen.log_partitions p
-CROSS JOIN LATERAL (SELECT least(p.last_offset, greatest($2::bigint, p.txns_start - 1) + $5::bigint) AS last) page
+CROSS JOIN LATERAL (SELECT queen.window_start(p.id, greatest($2::bigint + 1, p.txns_start), p.last_offset,
+  greatest(now(), p.last_created_at) - $3::bigint * interval '1 microsecond') AS first OFFSET 0) w
+CROSS JOIN LATERAL (SELECT least(p.last_offset, w.first - 1 + $5::bigint) AS last) page
 LEFT JOIN LATERAL (
   SELECT t.base_offset, t.end_offset, t.created_at, t.id_ranges,
     CASE WHEN $6::bigint > 0 AND t.id_ranges >= '\x01' AND t.created_at < p.last_created_at - $6 * interval '1 microsecond' THEN NULL ELSE t.hashes END
   FROM queen.log_txns t
-  WHERE t.partition_id = p.id AND t.end_offset > $2 AND t.base_offset <= page.last
-    AND t.created_at >= greatest(now(), p.last_created_at) - $3::bigint * interval '1 microsecond'
+  WHERE t.partition_id = p.id AND t.end_offset >= w.first AND t.base_offset <= page.last
     AND t.base_offset >= coalesce((
       SELECT c.base_offset FROM queen.log_txns c
-      WHERE c.partition_id = $1 AND c.base_offset <= $2 ORDER BY c.base_offset DESC LIMIT 1), 0)
+      WHERE c.partition_id = $1 AND c.base_offset <= w.first ORDER BY c.base_offset DESC LIMIT 1), 0)
   ORDER BY t.base_offset) t ON true
 WHERE p.id = $1 AND queen.owns_queue(($4::uuid[])[1], p.queue_id)`, false)
 

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/internal/testkit"
 )
 
@@ -193,6 +194,32 @@ func TestSidecarBounds(t *testing.T) {
 	empty := w.partition("q", "empty")
 	if upTo, err := w.Sidecar(t.Context(), empty.ID, time.Hour, -1, func(SidecarRow) { t.Error("a row of nothing") }); upTo.Offset != -1 || err != nil {
 		t.Errorf("an empty partition: got %v, %v", upTo, err)
+	}
+}
+
+// Hashes can be kept for many windows. Each row here is a minute older than the next, and has three hashes.
+func TestAPageStartsAtTheWindowsFirstRow(t *testing.T) {
+	t.Parallel()
+	w := newWriter(t)
+	p := w.partition("q", "a")
+	const rows = 1440
+	w.exec(`INSERT INTO queen.log_txns SELECT $1, 3 * n, 3 * n + 2, now() + interval '1 day' - ($2 - 1 - n) * interval '1 minute', repeat('x', 48)::bytea
+		FROM generate_series(0, $2 - 1) n`, p.ID, rows)
+	w.exec(`UPDATE queen.log_partitions SET last_offset = 3 * $2 - 1, last_created_at = (SELECT max(created_at) FROM queen.log_txns) WHERE id = $1`, p.ID, rows)
+	for _, minutes := range []int64{1, 2, 59, 60, 61, 720, rows - 2, rows - 1} {
+		for _, exact := range []bool{true, false} {
+			// Without ExactWindow, the slack reaches the row that is a second too old.
+			window, first := time.Duration(minutes)*time.Minute-time.Second, 3*(rows-1-minutes)
+			if exact {
+				first += 3
+			}
+			var bases []int64
+			page := &dedup.Page{Offsets: 3, ExactWindow: exact}
+			upTo, err := w.Sidecar(dedup.WithPage(t.Context(), page), p.ID, window, -1, func(r SidecarRow) { bases = append(bases, r.Base) })
+			if err != nil || !slices.Equal(bases, []int64{first}) || upTo.Offset != first+2 || page.Remaining != 3*rows-3-first {
+				t.Errorf("window %v, exact %t: got %v up to %v with %d left, %v; want the row at %d", window, exact, bases, upTo, page.Remaining, err, first)
+			}
+		}
 	}
 }
 
