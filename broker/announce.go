@@ -24,6 +24,7 @@ func (b *Broker) announcePushed(all []fuse.Landed) {
 	}
 	b.park.MarkAll(pushes)
 	b.hints.Pushed(all)
+	b.indexer.Pushed(all)
 	b.cleanup.usageChanged()
 }
 

@@ -39,6 +39,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/copyguard"
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/internal/dedupindex"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/ephemeral"
 	"github.com/queengate/queengate/broker/internal/hint"
@@ -139,6 +140,7 @@ type Broker struct {
 	jobActions  *jobactions.API
 	kv          *kv.API
 	janitor     *janitor.Janitor
+	indexer     *dedupindex.Indexer
 	cleanup     cleanup
 	metrics     *metrics
 	history     *history.Recorder
@@ -175,7 +177,8 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.cleanup = cleanup{db: b.db, log: log}
 	b.overload = overloadControl{Admission: fair.NewAdmission(b.weights.Of), consumersWait: b.consumersWait}
 	b.cfg.Fuse.Paused = b.overload.pushesPaused
-	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.announcePushed)
+	b.indexer = dedupindex.New(b.features.dedupIndex, log)
+	b.fuser = fuse.New(log, handoffPusher{b.indexer.Watch(deps.Store), b}, b.cfg.Fuse, b.announcePushed)
 	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
 	b.leases = cache.NewLeases(b.cfg.LeaseCacheBytes)
 	b.janitor = b.newJanitor()
@@ -242,6 +245,9 @@ func (b *Broker) Run(ctx context.Context) error {
 	b.ephemeral.Advertise(ln.Addr())
 	start("ephemeral", cellWide(b.ephemeral.Run))
 	start("fuser", b.fuser.Run)
+	if b.features.dedupIndex != nil {
+		start("dedup index", cellWide(b.indexer.Run))
+	}
 	start("feed", cellWide(b.runFeed))
 	if db := b.features.extensions; db != nil {
 		heartbeats := db.UseHeartbeat(b.heartbeat)

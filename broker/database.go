@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/changefeed"
 	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/internal/dedupindex"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/ephemeral"
 	"github.com/queengate/queengate/broker/internal/extend"
@@ -94,6 +95,7 @@ type featureStores struct {
 	diagnosis  diagnosisStore
 	jobActions jobactions.Store
 	purges     purgeStore
+	dedupIndex dedupindex.Store
 
 	missing []string // the features that are off, for the log
 }
@@ -129,6 +131,7 @@ func findFeatureStores(deps Deps) (s featureStores) {
 	s.diagnosis = findStore[diagnosisStore](deps.Store, "message search and diagnosis", &s.missing)
 	s.jobActions = findStore[jobactions.Store](deps.Store, "retrying and cancelling jobs", &s.missing)
 	s.purges = findStore[purgeStore](deps.Store, "expiry of registrations, and purge metrics", &s.missing)
+	s.dedupIndex = findStore[dedupindex.Store](deps.Store, "deduplication index", &s.missing)
 	s.transfer = findStore[transfer.Store](deps.Store, "moves", &s.missing)
 	s.shortener = findStore[leaseShortener](deps.Store, "acks of repeated transaction ids", &s.missing)
 	s.extensions = findStore[extend.Store](deps.Store, "shared commits for lease extensions", &s.missing)

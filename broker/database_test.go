@@ -46,7 +46,7 @@ func TestMissingFeatureStoresAreNamed(t *testing.T) {
 		"key-value store", "ephemeral queues", "Kafka clients", "statistics cache", "usage of plan limits", "metering", "retention preview",
 		"blocked options", "idle partitions, and storage by group",
 		"consumer group limit on seeks", "reconcile", "pausing groups, and tenant metrics", "message search and diagnosis",
-		"retrying and cancelling jobs", "expiry of registrations, and purge metrics", "moves",
+		"retrying and cancelling jobs", "expiry of registrations, and purge metrics", "deduplication index", "moves",
 		"acks of repeated transaction ids",
 		"shared commits for lease extensions",
 	}

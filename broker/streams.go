@@ -101,11 +101,11 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 	held := p.b.fuser.Hold(partitions)
 	defer held.Release()
 	for i, s := range segments {
-		if ids := dedup.IDsOf(p.groups[i].frames, s.Hashes); len(p.groups[i].until) < len(ids) {
-			segments[i].Verified = held.Search(s.PartitionID, ids)
-		} else { // with dedupUntil, the database reads only the backlog
-			segments[i].Verified, _ = held.Check(s.PartitionID, ids)
+		ids := dedup.IDsOf(p.groups[i].frames, s.Hashes)
+		for k := range ids {
+			ids[k].Reusable = len(p.groups[i].until) >= len(ids)
 		}
+		segments[i].Verified = held.Search(s.PartitionID, ids)
 	}
 	verdicts, err := commit(segments)
 	if err != nil || len(verdicts) == 0 {

@@ -13,6 +13,7 @@ import (
 type cache struct {
 	limit     int64
 	bytes     int64
+	spare     int64 // the sum of its entries' usage.spare
 	entries   map[int64]*entry
 	tenants   map[uuid.UUID]*tenantCache // those with entries
 	largest   fair.Heap[tenantCache]
@@ -53,7 +54,7 @@ func (c *cache) init(limit int64) {
 }
 
 func (c *cache) empty() {
-	c.bytes, c.entries, c.tenants = 0, map[int64]*entry{}, map[uuid.UUID]*tenantCache{}
+	c.bytes, c.spare, c.entries, c.tenants = 0, 0, map[int64]*entry{}, map[uuid.UUID]*tenantCache{}
 	c.largest = fair.NewHeap(func(a, b *tenantCache) bool { return a.bytes > b.bytes }, func(t *tenantCache) *int { return &t.position })
 	c.outdated = fair.NewHeap(func(a, b *entry) bool { return a.usage.outdated > b.usage.outdated }, func(e *entry) *int { return &e.inOutdated })
 	c.unused = fair.NewHeap(func(a, b *entry) bool { return a.unusedAt.Before(b.unusedAt) }, func(e *entry) *int { return &e.inUnused })
@@ -137,8 +138,9 @@ func (c *cache) charge(e *entry) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if charge := entryBytes + e.bytes; charge != e.charge || e.tableBytes != e.usage.tables {
-		added := charge - e.charge
-		e.charge, e.usage = charge, e.usageLocked()
+		added, usage := charge-e.charge, e.usageLocked()
+		c.spare += usage.spare - e.usage.spare
+		e.charge, e.usage = charge, usage
 		e.tenant.victims.Set(e)
 		c.chargeTenant(e.tenant, added)
 		if e.usage.outdated > 0 {
@@ -231,6 +233,7 @@ func (c *cache) drop(e *entry) {
 	c.unused.Remove(e)
 	e.tenant.victims.Remove(e)
 	c.chargeTenant(e.tenant, -e.charge)
+	c.spare -= e.usage.spare
 	e.dropped = true
 }
 

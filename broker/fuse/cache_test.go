@@ -122,7 +122,7 @@ func TestTheOverflowWarningNamesTheLargestTenant(t *testing.T) {
 	var log bytes.Buffer
 	f := &Fuser{log: slog.New(slog.NewTextHandler(&log, nil)), cache: c.cache}
 	for range overflowSearches {
-		f.noteOverflowLocked(&search{}, nil, c.now)
+		f.noteOverflowLocked(&search{}, c.now)
 	}
 	if !strings.Contains(log.String(), "largest_tenant="+largest.String()) {
 		t.Errorf("got %s", &log)

@@ -87,12 +87,19 @@ func (w *worker) attempt() {
 		if len(bt.items) == 0 {
 			w.stats.CacheHits += uint64(bt.build(w))
 			w.stats.Followers += uint64(len(bt.followers))
+			if bt.searchesFirst() {
+				bt.keep(bt.live, bt.verified)
+				bt.searches, bt.unverified = 1, true
+				continue
+			}
 		}
 		bt.delayed = !bt.queue.delayedAt.IsZero() && time.Since(bt.queue.delayedAt) < delayedFor
 		w.parts = append(w.parts, part{bt, bt.live})
 	}
 	w.splits = spareSplits + 4*bits.Len(uint(len(w.parts)))
-	w.send(w.parts)
+	if len(w.parts) > 0 {
+		w.send(w.parts)
+	}
 	for _, bt := range w.batches {
 		bt.advance()
 		w.finished = bt.inherit(w.finished)
@@ -332,7 +339,9 @@ func (w *worker) finish(began time.Time) {
 			signal(f.wakeC) // the other flushers may have skipped large pushes
 		}
 		f.flights[w.index] = flight{}
-		f.pace.observe(now.Sub(began), frames)
+		if len(w.parts) > 0 {
+			f.pace.observe(now.Sub(began), frames)
+		}
 		f.governor.Done(now, frames)
 	}
 	f.stats.add(&w.stats)

@@ -106,6 +106,8 @@ type Fuser struct {
 	stats    Stats
 	loadCtx  context.Context // ends when draining begins, to cancel long cache loads
 
+	reloading bool // a reload is running; there is one at a time
+
 	overflows            int       // searches in a row that a larger cache would have saved
 	overflowAt, warnedAt time.Time // the last of them, and the last warning
 }

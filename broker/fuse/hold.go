@@ -153,7 +153,10 @@ func (h *Held) Check(partition int64, ids []dedup.ID) (verified store.Watermark,
 	if p == nil || p.DedupWindow <= 0 {
 		return noWatermark, p != nil
 	}
-	e := h.entry(p)
+	h.f.mu.Lock()
+	h.f.cache.attach(p.queue) // a reload may have replaced its entry
+	e := p.queue.entry
+	h.f.mu.Unlock()
 	if !e.covers(p.DedupWindow) {
 		return noWatermark, false
 	}
@@ -162,16 +165,21 @@ func (h *Held) Check(partition int64, ids []dedup.ID) (verified store.Watermark,
 }
 
 // Search is Check that blocks to read the ids for which the cache has no room, so that the caller's statement need not
-// search them under its locks. If that read fails, it returns the watermark of Check.
+// search them under its locks. If that read fails, it returns the watermark of Check. So it does for ids that are all Reusable,
+// unless the index covers them.
 func (h *Held) Search(partition int64, ids []dedup.ID) store.Watermark {
 	verified, unseen := h.Check(partition, ids)
 	p := h.part(partition)
 	if unseen || p == nil {
 		return verified
 	}
-	for s := h.f.newSearch(p.Partition, h.entry(p), ids, verified); s.overflow; {
+	e, reusable := h.entry(p), !slices.ContainsFunc(ids, func(id dedup.ID) bool { return !id.Reusable })
+	if reusable && (e == nil || !e.indexed) {
+		return verified
+	}
+	for s := h.f.newSearch(p.Partition, e, ids, verified); s.overflow; {
 		done, err := h.f.advanceSearch(s, p.queue)
-		if err != nil {
+		if err != nil || reusable && !done && s.scans && e.verified-s.indexedTo > maxPage {
 			break
 		}
 		if done {

@@ -12,7 +12,7 @@ import (
 
 // A partition's cache entry becomes complete in one of two ways. If this broker stores the partition's first message, it
 // has seen every id. Otherwise it loads the window from the table of transaction id hashes (the sidecar), while only that
-// partition's pushes wait.
+// partition's pushes wait. Of the offsets that the index covers, it loads only the ranges of keys, as evicted slices.
 //
 // The load needs no lock. Rows are immutable and commit in offset order, so the result is complete up to its last row,
 // and the next push searches only after that. This takes the expensive part of the search out of the row lock. If another
@@ -50,7 +50,10 @@ func (f *Fuser) startLoadsLocked() {
 			return
 		}
 		f.loads.active++
-		part, page := wq.part, &dedup.Page{Offsets: maxPage}
+		part, page := wq.part, &dedup.Page{Offsets: maxPage, SkipIndexed: dedup.IndexStep}
+		if wq.entry.complete && wq.entry.usage.evicted == 0 {
+			page.SkipIndexed = maxPage // one page of another broker's ids costs less than searches for a whole window
+		}
 		if time.Since(f.cache.fullAt) < keepOrdered && !wq.entry.needsAll {
 			page.SkipOrdered = keepOrdered // they would only be evicted
 		}
@@ -65,7 +68,7 @@ func (f *Fuser) load(ctx context.Context, wq *writeQueue, part store.Partition, 
 	if fresh {
 		e.reset(part.DedupWindow)
 	}
-	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), e, page)
+	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), part.ID, e, page)
 	now := time.Now()
 
 	f.mu.Lock()
@@ -105,11 +108,11 @@ var (
 )
 
 // fill adds the rows after the entry's watermark and advances it. A partial load leaves the watermark unchanged.
-func (f *Fuser) fill(ctx context.Context, e *entry, page *dedup.Page) error {
+func (f *Fuser) fill(ctx context.Context, partition int64, e *entry, page *dedup.Page) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	uncharged, full := 0, false
-	upTo, err := readPage(ctx, f.db, e.partition, e.window, e.verified, page, func(row store.SidecarRow) {
+	upTo, err := readPage(ctx, f.db, partition, e.window, e.verified, page, func(row store.SidecarRow) {
 		if full {
 			return
 		}
@@ -131,6 +134,9 @@ func (f *Fuser) fill(ctx context.Context, e *entry, page *dedup.Page) error {
 		return err
 	case e.complete && e.life != upTo.Life:
 		return errNewIncarnation
+	}
+	if page.Indexed {
+		e.markIndexed()
 	}
 	e.verified = max(e.verified, upTo.Offset, e.top)
 	e.top, e.life = e.verified, upTo.Life

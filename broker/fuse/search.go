@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
@@ -20,31 +21,33 @@ const (
 	// The cache is too small after overflowSearches searches of evicted ids, until overflowQuiet passes without one.
 	overflowSearches = 10
 	overflowQuiet    = time.Minute
-	// idBytes is about how much of the cache an id takes.
-	idBytes = 11
+	// A search of evicted or unknown ids begins in the index, unless it covers at most this many offsets.
+	maxWithoutIndex = 2 * firstPage
 )
 
-// search looks for ids among a partition's stored hashes, a page at a time and without a lock. It reads only where the
-// cache cannot rule an id out, and only until it has found it.
+// search looks for ids among a partition's stored hashes, a page at a time and without a lock. It reads only where neither the
+// cache nor the index can rule an id out, and only until it has found it.
 type search struct {
-	part     store.Partition
-	wanted   map[store.Hash]offsets // where the ids without a match may be
-	matches  map[store.Hash]int64
-	verified store.Watermark // once it is done, only the matches are stored up to this
-	after    int64           // it has read up to this offset
-	page     int64
-	toEnd    bool // it must read up to the partition's last offset, and has not yet
-	overflow bool // it reads ids for which the cache has no room
-	hashes   int  // how many it has read
+	part      store.Partition
+	ids       []dedup.ID
+	wanted    map[store.Hash][]dedup.Offsets // where the ids without a match may be; one range each before the lookup
+	matches   map[store.Hash]int64
+	verified  store.Watermark // once it is done, only the matches are stored up to this
+	after     int64           // it has read up to this offset
+	page      int64
+	toEnd     bool  // it must read up to the partition's last offset, and has not yet
+	overflow  bool  // it looks for ids that are not in the cache
+	scans     bool  // it may read offsets that the index does not cover
+	lookedUp  int   // how many fingerprints it has looked up in the index
+	indexedTo int64 // the last offset in the index, or -1
+	hashes    int   // how many it has read
 }
-
-type offsets struct{ from, to int64 }
 
 // newSearch plans a search for ids, none of which is stored up to verified. e may be nil.
 func (f *Fuser) newSearch(part store.Partition, e *entry, ids []dedup.ID, verified store.Watermark) *search {
 	s := &search{
-		part: part, wanted: map[store.Hash]offsets{}, matches: map[store.Hash]int64{}, verified: verified, after: verified.Offset,
-		page: firstPage, toEnd: true, overflow: f.cache.limit < 0 || e != nil && e.noRoom,
+		part: part, ids: ids, wanted: map[store.Hash][]dedup.Offsets{}, matches: map[store.Hash]int64{}, verified: verified, after: verified.Offset,
+		page: firstPage, toEnd: true, overflow: f.cache.limit < 0 || e != nil && e.noRoom, scans: true, indexedTo: -1,
 	}
 	if e.covers(part.DedupWindow) && (verified.Offset < 0 || verified.Life == e.life) {
 		s.verified, s.toEnd = store.Watermark{Offset: max(e.verified, verified.Offset), Life: e.life}, e.stale
@@ -63,46 +66,109 @@ func (f *Fuser) newSearch(part store.Partition, e *entry, ids []dedup.ID, verifi
 }
 
 func (s *search) want(id *dedup.ID, from, to int64) {
-	if o, ok := s.wanted[id.Hash]; ok {
-		from, to = min(from, o.from), max(to, o.to)
+	if o := s.wanted[id.Hash]; o != nil {
+		o[0] = dedup.Offsets{From: min(from, o[0].From), To: max(to, o[0].To)}
+	} else {
+		s.wanted[id.Hash] = []dedup.Offsets{{From: from, To: to}}
 	}
-	s.wanted[id.Hash] = offsets{from, to}
 }
 
-// unread returns the offsets that remain to be read, and false if there are none.
-func (s *search) unread() (offsets, bool) {
-	rest := offsets{math.MaxInt64, -1}
-	for _, o := range s.wanted {
-		if o.to > s.after {
-			rest = offsets{min(rest.from, max(o.from, s.after+1)), max(rest.to, o.to)}
+// unread returns the first offset that remains to be read, and the end of the ranges that begin within reach of it. It returns false if
+// none remains.
+func (s *search) unread(reach int64) (dedup.Offsets, bool) {
+	next := dedup.Offsets{From: math.MaxInt64, To: -1}
+	for _, ranges := range s.wanted {
+		for _, o := range ranges {
+			if o.To > s.after {
+				next.From = min(next.From, max(o.From, s.after+1))
+			}
 		}
 	}
-	return rest, rest.to >= 0
+	for _, ranges := range s.wanted {
+		for _, o := range ranges {
+			if o.To > s.after && o.From-next.From <= reach {
+				next.To = max(next.To, o.To)
+			}
+		}
+	}
+	return next, next.To >= 0
 }
 
-// step reads one page, and reports whether the search is done.
+// step searches the index or reads one page, and reports whether the search is done.
 func (s *search) step(ctx context.Context, db Pusher) (done bool, err error) {
+	if s.lookedUp == 0 && (s.overflow || s.toEnd) {
+		if all, more := s.unread(math.MaxInt64); more && all.To-all.From >= maxWithoutIndex {
+			return s.lookUp(ctx, db, all)
+		}
+	}
 	page := &dedup.Page{ExactWindow: true}
-	if rest, more := s.unread(); more {
-		s.after, page.Offsets = rest.from-1, min(s.page-1, rest.to-rest.from)+1
+	if next, more := s.unread(firstPage); more {
+		s.after, page.Offsets = next.From-1, min(s.page-1, next.To-next.From)+1
 	} else if !s.toEnd { // otherwise an empty page gives the last offset
 		return true, nil
 	}
-	upTo, err := readPage(ctx, db, s.part.ID, s.part.DedupWindow, s.after, page, s.match)
-	switch {
-	case err != nil:
+	upTo, err := s.read(ctx, db, page)
+	if err != nil {
 		return false, err
-	case upTo.Life != s.verified.Life && s.verified != noWatermark:
-		return false, errNewIncarnation
 	}
-	s.after, s.page, s.verified.Life = max(s.after, upTo.Offset), min(2*s.page, maxPage), upTo.Life
-	if _, more := s.unread(); more && page.Remaining > 0 {
+	s.page = min(2*s.page, maxPage)
+	if _, more := s.unread(0); more && page.Remaining > 0 {
 		return false, nil
 	}
 	if s.toEnd {
 		s.verified.Offset = upTo.Offset + page.Remaining
 	}
 	return true, nil
+}
+
+func (s *search) read(ctx context.Context, db Pusher, page *dedup.Page) (store.Watermark, error) {
+	upTo, err := readPage(ctx, db, s.part.ID, s.part.DedupWindow, s.after, page, s.match)
+	switch {
+	case err != nil:
+		return upTo, err
+	case upTo.Life != s.verified.Life && s.verified != noWatermark:
+		return upTo, errNewIncarnation
+	}
+	s.after, s.verified.Life = max(s.after, upTo.Offset), upTo.Life
+	return upTo, nil
+}
+
+// lookUp narrows the wanted offsets, which lie within all, to those that the index cannot rule out.
+func (s *search) lookUp(ctx context.Context, db Pusher, all dedup.Offsets) (done bool, err error) {
+	lookup := &dedup.Lookup{To: all.To}
+	for i := range s.ids {
+		if id := &s.ids[i]; s.wanted[id.Hash] != nil {
+			lookup.Fingerprints = id.AppendFingerprints(lookup.Fingerprints)
+		}
+	}
+	slices.Sort(lookup.Fingerprints)
+	lookup.Fingerprints = slices.Compact(lookup.Fingerprints)
+	s.after, s.lookedUp, s.scans = all.From-1, len(lookup.Fingerprints), false
+	if _, err := s.read(ctx, db, &dedup.Page{ExactWindow: true, Lookup: lookup}); err != nil {
+		return false, err
+	}
+	if n := len(lookup.Indexed); n > 0 {
+		s.indexedTo = lookup.Indexed[n-1].To
+	}
+	narrowed := make(map[store.Hash][]dedup.Offsets, len(s.wanted))
+	var buffer [2]int64
+	for i := range s.ids {
+		if id := &s.ids[i]; s.wanted[id.Hash] != nil {
+			candidates, unindexed := s.wanted[id.Hash], true
+			if id.Key != dedup.Unknown {
+				candidates, unindexed = lookup.Candidates(id.AppendFingerprints(buffer[:0]), candidates[0])
+			}
+			narrowed[id.Hash], s.scans = candidates, s.scans || unindexed
+		}
+	}
+	s.wanted = narrowed
+	_, more := s.unread(0)
+	return !more && !s.toEnd, nil
+}
+
+// cost is the search's work so far, in hashes read.
+func (s *search) cost() int64 {
+	return int64(s.hashes + min(s.lookedUp, 1)*lookupCost + s.lookedUp*fingerprintCost)
 }
 
 func (s *search) match(row store.SidecarRow) {
@@ -137,19 +203,24 @@ func (f *Fuser) advanceSearch(s *search, wq *writeQueue) (done bool, err error) 
 	defer f.mu.Unlock()
 	f.stats.SearchedIDs += uint64(s.hashes - before)
 	f.stats.SearchTime += now.Sub(began)
-	if !s.overflow || s.hashes <= firstPage {
+	if s.indexedTo >= 0 {
+		wq.entry.markIndexed()
+	}
+	long := s.overflow && s.scans && s.hashes > firstPage
+	if long {
+		wq.delayedAt = now
+	}
+	if !done || !s.overflow {
 		return done, err
 	}
-	wq.delayedAt = now
-	if done && len(s.wanted) > 0 { // a late retry finds all its ids
-		f.noteOverflowLocked(s, wq.entry, now)
+	if mended := f.reloadIfDueLocked(s, wq.entry, now); long && !mended && len(s.wanted) > 0 { // a late retry finds all its ids
+		f.noteOverflowLocked(s, now)
 	}
 	return done, err
 }
 
-// noteOverflowLocked counts a search for new ids that a larger cache would have saved. If those keep coming, it warns, and
-// has the entry loaded again in case it fits by now.
-func (f *Fuser) noteOverflowLocked(s *search, e *entry, now time.Time) {
+// noteOverflowLocked counts a long search for new ids that a larger cache would have saved. If those keep coming, it warns.
+func (f *Fuser) noteOverflowLocked(s *search, now time.Time) {
 	if now.Sub(f.overflowAt) >= overflowQuiet {
 		f.overflows = 0
 	}
@@ -167,13 +238,9 @@ func (f *Fuser) noteOverflowLocked(s *search, e *entry, now time.Time) {
 			"shorten the queue's dedupWindowSeconds, or use generated or UUIDv7 transaction ids",
 			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(), "ids_read", s.hashes, "cache_bytes", max(0, f.cache.limit))
 	}
-	if e != nil && e.complete && now.Sub(e.reloadedAt) >= noRoomPause && e.usage.tables+e.usage.evicted*idBytes < f.cache.limit/10*9 {
-		e.reset(e.window)
-		e.needsAll, e.reloadedAt = true, now
-	}
 }
 
-// searchPage continues the search for a batch that the database has refused as unverified. The caller owns its write queue.
+// searchPage continues the search for an unverified batch. The caller owns its write queue.
 // If the search fails, the batch's blocking call searches instead, or reports the database's error.
 func (f *Fuser) searchPage(bt *batch) {
 	if bt.search == nil {
@@ -195,6 +262,12 @@ func (f *Fuser) searchPage(bt *batch) {
 		}
 		bt.verified, bt.search, bt.unverified = bt.search.verified, nil, false
 	}
+}
+
+// searchesFirst reports whether a new batch should search the index at once, because the database would refuse it.
+func (bt *batch) searchesFirst() bool {
+	e := bt.entry
+	return bt.suspect && len(bt.live) > 0 && e.covers(bt.part.DedupWindow) && e.indexed && e.verified-bt.verified.Offset > dedup.IndexStep
 }
 
 // matches returns store.Segment.Matches for a part.

@@ -221,6 +221,7 @@ func TestSearchesEndOnceTheWindowFitsAgain(t *testing.T) {
 	}
 	before := w.Stats()
 	want(t, "cache too small", before.CacheTooSmall, true)
+	testkit.Eventually(t, testkit.Patience, "the reload", func() bool { return w.Stats().Hydrations == 3 })
 	w.push(ps[0], "after the reload")
 	want(t, "ids searched", w.Stats().SearchedIDs, before.SearchedIDs)
 }
@@ -262,7 +263,7 @@ func TestAFailoverDuringASearchDiscardsIt(t *testing.T) {
 
 // dedupModel has two brokers with tiny caches on one partition, and knows every id in its window.
 type dedupModel struct {
-	t       *rapid.T
+	t       rapid.TB
 	rng     *rand.Rand
 	db      *observedStore
 	part    store.Partition
@@ -331,7 +332,7 @@ func (m *dedupModel) push(broker int, lookback time.Duration, frames []segment.F
 // write stores a segment as a transaction does or, if held is nil, as a broker of 0.7.0 does.
 func (m *dedupModel) write(held *fuse.Held, frames []segment.Frame) {
 	s := store.Segment{
-		PartitionID: m.part.ID, Tenant: m.part.Tenant, Count: len(frames), DedupWindow: hour,
+		PartitionID: m.part.ID, Tenant: m.part.Tenant, Count: len(frames), DedupWindow: m.part.DedupWindow,
 		Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames),
 	}
 	if held != nil {

@@ -115,7 +115,7 @@ type usage struct {
 }
 
 // usageLocked measures the entry. Old ordered ids are spare. So are unordered ids once some are evicted, because every
-// push of such an id searches the database anyway.
+// push of such an id searches the database anyway. That does not apply to the few that the index may not have yet.
 func (e *entry) usageLocked() usage {
 	u := usage{tables: e.tableBytes}
 	var newest, orderedBytes int64
@@ -128,6 +128,7 @@ func (e *entry) usageLocked() usage {
 			orderedBytes += s.table.bytes()
 		}
 	}
+	searches = searches && (!e.indexed || e.tableBytes > 2*dedup.IndexStep*idBytes)
 	for i := len(e.slices) - 1; i >= 0; i-- {
 		switch s := &e.slices[i]; {
 		case s.evicted():

@@ -29,7 +29,10 @@ type entry struct {
 	verified   int64     // the watermark
 	life       pg.Life   // the database incarnation that the ids came from
 	top        int64     // the highest offset added
-	reloadedAt time.Time // when it was last emptied to get its evicted ids back
+	reloadedAt time.Time // when its last reload began or ended
+	resetAt    time.Time // when it was last emptied to get its unindexed ids back
+	searches   int       // of its evicted ids, since its last reload
+	searchCost int64     // and their sum of search.cost
 	notBefore  time.Time // no load before this time
 	expected   time.Time // when ExpectOtherWriters last made it stale
 
@@ -37,6 +40,7 @@ type entry struct {
 	mu                     sync.Mutex
 	slices                 []slice
 	bytes, tableBytes, ids int64 // sums over the slices
+	indexed                bool  // the partition is known to have an index
 
 	// Guarded by Fuser.mu (see cache).
 	needsAll   bool // its ordered ids do not arrive in order, so none is spare
@@ -58,6 +62,15 @@ func (e *entry) reset(window time.Duration) {
 	e.window, e.complete, e.stale, e.noRoom, e.life = window, false, false, false, 0
 	e.verified, e.top = -1, -1
 	e.slices, e.bytes, e.tableBytes, e.ids = nil, 0, 0, 0
+}
+
+// markIndexed records that the partition has an index. e may be nil.
+func (e *entry) markIndexed() {
+	if e != nil {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.indexed = true
+	}
 }
 
 // covers reports whether the entry's watermark is valid for a dedup window of this length.

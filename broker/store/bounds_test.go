@@ -37,6 +37,8 @@ var tableBounds = map[string]bound{
 	"stream_queries":      {limit: wire.LimitStreamQueries},
 	"ephemeral_queues":    {limit: wire.LimitEphemeralQueues},
 	"log_txns":            {limit: "retention", other: "16 bytes per message of the deduplication window"},
+	"dedup_pages":         {limit: "retention", other: "8 bytes per hash in log_txns, and as much again during a merge; see purge_dedup_index"},
+	"dedup_runs":          {limit: "retention", other: "a few rows per partition with thousands of hashes"},
 
 	"replays":             {other: "the newest 100,000 of a tenant, each with an error of 256 characters"},
 	"log_spans":           {other: "at most 10,000 per cursor, each for unfinished messages, with an error of 256 characters"},

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/internal/pg"
 )
@@ -38,21 +40,30 @@ const skewSlack = 5 * time.Second
 // No lock. Index: log_txns_pkey from the row that covers the page's first offset, which is within the window. One snapshot serves the
 // partition row and the sidecar rows, and a push commits both together: every row up to the page's end is among them.
 // The lateral join keeps the index's order, where an outer ORDER BY would sort the page again.
-var sidecar = hotStatement("sidecar", `SELECT p.last_offset, page.last, t.*
+var sidecar = hotStatement("sidecar", `SELECT p.last_offset, page.last, t.*, r.end_offset IS NOT NULL
 FROM queen.log_partitions p
 CROSS JOIN LATERAL (SELECT queen.window_start(p.id, greatest($2::bigint + 1, p.txns_start), p.last_offset,
   greatest(now(), p.last_created_at) - $3::bigint * interval '1 microsecond') AS first OFFSET 0) w
-CROSS JOIN LATERAL (SELECT least(p.last_offset, w.first - 1 + $5::bigint) AS last) page
 LEFT JOIN LATERAL (
+  SELECT r.end_offset, r.newest_at, r.id_ranges FROM queen.dedup_runs r
+  WHERE $7::bigint BETWEEN 1 AND p.last_offset - w.first
+    AND r.partition_id = p.id AND r.state = 'ready' AND w.first BETWEEN r.base_offset AND r.end_offset
+  ORDER BY r.end_offset LIMIT 1) r ON true
+CROSS JOIN LATERAL (SELECT coalesce(r.end_offset, least(p.last_offset, w.first - 1 + $5::bigint)) AS last) page
+LEFT JOIN LATERAL (
+  SELECT w.first, r.end_offset, r.newest_at, r.id_ranges, NULL::bytea WHERE r.end_offset IS NOT NULL
+  UNION ALL (
   SELECT t.base_offset, t.end_offset, t.created_at, t.id_ranges,
     CASE WHEN $6::bigint > 0 AND t.id_ranges >= '\x01' AND t.created_at < p.last_created_at - $6 * interval '1 microsecond' THEN NULL ELSE t.hashes END
   FROM queen.log_txns t
-  WHERE t.partition_id = p.id AND t.end_offset >= w.first AND t.base_offset <= page.last
+  WHERE r.end_offset IS NULL AND t.partition_id = p.id AND t.end_offset >= w.first AND t.base_offset <= page.last
     AND t.base_offset >= coalesce((
       SELECT c.base_offset FROM queen.log_txns c
       WHERE c.partition_id = $1 AND c.base_offset <= w.first ORDER BY c.base_offset DESC LIMIT 1), 0)
-  ORDER BY t.base_offset) t ON true
+  ORDER BY t.base_offset)) t ON true
 WHERE p.id = $1 AND queen.owns_queue(($4::uuid[])[1], p.queue_id)`, false)
+
+var searchIndex = hotStatement("search dedup index", `SELECT * FROM queen.search_dedup_index(($4::uuid[])[1], $1, $3, $2::bigint + 1, $5, $6)`, false)
 
 // Sidecar reads the hashes of a partition within window and with end offset above after (-1: all), oldest first,
 // without a lock. It returns the partition's last offset as of the same snapshot: every row up to it that the window
@@ -76,12 +87,16 @@ func (s *Store) Sidecar(ctx context.Context, partition int64, window time.Durati
 	c.int8(after)
 	c.int8(window.Microseconds())
 	c.contextOwner(ctx)
+	if page.Lookup != nil {
+		return Watermark{after, pg.LifeOf(conn.Conn())}, lookUp(ctx, conn.Conn(), c, page.Lookup)
+	}
 	c.int8(page.Offsets)
 	c.int8(page.SkipOrdered.Microseconds())
+	c.int8(page.SkipIndexed)
 	last := int64(-1)
 	err = runOn(ctx, conn.Conn(), sidecar, c, func(row [][]byte) {
 		last = asInt8(row[1])
-		page.Remaining = asInt8(row[0]) - last
+		page.Remaining, page.Indexed = asInt8(row[0])-last, asBool(row[7])
 		if row[2] != nil {
 			each(SidecarRow{Base: asInt8(row[2]), End: asInt8(row[3]), CreatedAt: asTime(row[4]), IDRanges: row[5], Hashes: row[6]})
 		}
@@ -90,4 +105,18 @@ func (s *Store) Sidecar(ctx context.Context, partition int64, window time.Durati
 		return upTo, err
 	}
 	return Watermark{last, pg.LifeOf(conn.Conn())}, nil
+}
+
+// lookUp fills in the results of l. c has the parameters that searchIndex shares with sidecar.
+func lookUp(ctx context.Context, conn *pgx.Conn, c *call, l *dedup.Lookup) error {
+	c.int8(l.To)
+	c.int8s(len(l.Fingerprints), func(i int) int64 { return l.Fingerprints[i] })
+	l.Found = map[int64][]dedup.Offsets{}
+	return runOn(ctx, conn, searchIndex, c, func(row [][]byte) {
+		if o := (dedup.Offsets{From: asInt8(row[1]), To: asInt8(row[2])}); row[0] == nil {
+			l.Indexed = append(l.Indexed, o)
+		} else {
+			l.Found[asInt8(row[0])] = append(l.Found[asInt8(row[0])], o)
+		}
+	})
 }

@@ -50,6 +50,10 @@ var needNoOwnerProbe = []string{
 // featureSQLWithoutIDs matches the SQL of features whose bigint parameters are no ids of queues or partitions. Features name those.
 var featureSQLWithoutIDs = regexp.MustCompile(`queen\.(config_since|retry_jobs?|cancel_job|partition_named)\(|queen\.expired_groups|::xid8`)
 
+// indexerSQL matches the statements of dedupindex.Step. Its transaction first checks the owner: TestAStepChecksThePartitionsOwner.
+var indexerSQL = regexp.MustCompile(`queen\.(dedup_runs|dedup_pages|lock_dedup_index|purge_dedup_index)|` +
+	`q\.tenant_id = \$2 AND q\.dedup_window_seconds > 0|id_ranges, hashes FROM queen\.log_txns`)
+
 func TestEveryStatementWithAnIDHasAnOwnerProbe(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
@@ -59,7 +63,7 @@ func TestEveryStatementWithAnIDHasAnOwnerProbe(t *testing.T) {
 	for _, p := range slices.Concat(tenantProbes, uidProbes) {
 		covered = append(covered, p.sql)
 	}
-	for _, sql := range slices.Concat(statements, slices.DeleteFunc(featureSQL(t), featureSQLWithoutIDs.MatchString)) {
+	for _, sql := range slices.Concat(statements, slices.DeleteFunc(slices.DeleteFunc(featureSQL(t), featureSQLWithoutIDs.MatchString), indexerSQL.MatchString)) {
 		if !slices.Contains(covered, sql) && strings.Contains(strings.Join(w.describe(conn, sql).Parameters, " "), "bigint") {
 			t.Errorf("this statement may take the id of a queue or partition; add an ownerProbe, or list why it needs none:\n%s", sql)
 		}

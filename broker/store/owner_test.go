@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/internal/joblist"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/fair"
@@ -109,6 +110,13 @@ var tenantProbes = []ownerProbe{
 	}},
 	{sidecar.sql, func(c *caller) bool {
 		return noError(c.store.Sidecar(c.ctx, c.p.ID, time.Hour, -1, func(SidecarRow) {})).Offset >= 0
+	}},
+	{searchIndex.sql, func(c *caller) bool {
+		c.exec(`INSERT INTO queen.dedup_runs VALUES ($1, 0, 0, 0, 0, now(), 'ready', '')`, c.p.ID)
+		defer c.exec("DELETE FROM queen.dedup_runs")
+		lookup := &dedup.Lookup{}
+		noError(c.store.Sidecar(dedup.WithPage(c.ctx, &dedup.Page{Lookup: lookup}), c.p.ID, time.Hour, -1, nil))
+		return lookup.Indexed != nil
 	}},
 	{blobsCall.sql, func(c *caller) bool {
 		return noError(c.store.Blobs(c.ctx, c.life(), []SegmentKey{{c.p.ID, 0}}))[0].Blob != nil

@@ -123,6 +123,8 @@ func (w *world) fill(name string) tenancy {
 	must(joinKafkaGroup(w.ctx, w.store, of.id, "kafka", "m", nil))
 	w.exec(`INSERT INTO queen.kafka_subscriptions VALUES ($1, 'other', 'stopped', 1, now() + interval '1 day')`, of.id)
 	w.exec(`INSERT INTO queen.kafka_producers VALUES ($1, 7, $2, now(), 1, 0)`, ps[0].ID, of.id)
+	w.exec(`INSERT INTO queen.dedup_runs VALUES ($1, 0, 0, 1, 0, now(), 'obsolete', '')`, ps[0].ID)
+	w.exec(`INSERT INTO queen.dedup_pages VALUES ($1, 0, 0, 0, '{0}')`, ps[0].ID)
 	must(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}))
 	_, err = w.store.StartRedrive(w.ctx, &Redrive{Tenant: of.id, Filter: LetterFilter{Queue: "sales.orders"}, Rate: 1})
 	must(err)

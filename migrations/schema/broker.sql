@@ -118,6 +118,28 @@ CREATE TABLE queen.cursor_moves (
 CREATE INDEX cursor_moves_moved_at ON queen.cursor_moves USING btree (moved_at);
 CREATE INDEX cursor_moves_wakes ON queen.cursor_moves USING btree (tenant_id, queue, consumer_group) WHERE wake_only;
 
+CREATE TABLE queen.dedup_pages (
+    partition_id bigint NOT NULL,
+    run_base bigint NOT NULL,
+    run_end bigint NOT NULL,
+    last_entry bigint NOT NULL,
+    entries bigint[] NOT NULL,
+    PRIMARY KEY (partition_id, run_end, run_base, last_entry)
+);
+
+CREATE TABLE queen.dedup_runs (
+    partition_id bigint NOT NULL,
+    base_offset bigint NOT NULL,
+    end_offset bigint NOT NULL,
+    entries bigint NOT NULL,
+    merged_to bigint NOT NULL,
+    newest_at timestamp with time zone NOT NULL,
+    state text NOT NULL,
+    id_ranges bytea NOT NULL,
+    PRIMARY KEY (partition_id, end_offset, base_offset),
+    CHECK (state = ANY (ARRAY['merging'::text, 'ready'::text, 'obsolete'::text]))
+);
+
 CREATE TABLE queen.dropped_partitions (
     partition_id bigint NOT NULL,
     dropped_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),

@@ -90,6 +90,9 @@ var mayImport = map[string][]string{
 	"broker/internal/lease":     {"internal/fair"},
 	"broker/internal/idlepoll":  {},
 	"broker/internal/dedup":     {"broker/segment"},
+
+	"broker/internal/dedupindex": {"broker/fuse", "broker/internal/dbwork", "broker/internal/dedup", "broker/store", "internal/fair", "internal/wait"},
+
 	"broker/internal/jobid":     {"broker/segment", "wire"},
 	"broker/internal/joblist":   {"wire"},
 	"broker/internal/extend":    {"broker/internal/batch", "broker/internal/dbwork", "broker/internal/lease", "internal/fair", "internal/tracing", "wire"},
@@ -337,7 +340,7 @@ func TestPropertyTestsAreSeeded(t *testing.T) {
 func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
-		"broker/internal/copyguard", "internal/controlplane/presence", "internal/controlplane/rehearsal",
+		"broker/internal/copyguard", "broker/internal/dedupindex", "internal/controlplane/presence", "internal/controlplane/rehearsal",
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/controlplane/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "broker/internal/changefeed", "broker/internal/timers", "broker/internal/manage", "broker/internal/jobactions", "broker/internal/kafka", "plans", "tls", "internal/controlplane/certstore", "internal/controlplane/mail", "internal/controlplane/monitor", "internal/controlplane/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 		"internal/controlplane/audit", "internal/controlplane/billing", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/controlplane/reconcile", "internal/controlplane/move", "internal/controlplane/schedule",

@@ -60,6 +60,7 @@ var sharedDatabaseWork = map[string]string{
 	"cellWide(b.deadLetters.RunRedrives)": "claims redrives; each one takes its tenant's turns",
 	"cellWide(b.timers.Run)":              "one bounded statement at a time for all tenants",
 	"cellWide(b.janitor.Run)":             "one bounded statement at a time for all tenants",
+	"cellWide(b.indexer.Run)":             "one bounded transaction at a time, with pauses; tenants take turns",
 	"cellWide(b.activity.Run)":            "groups' last polls and acks: one bounded statement at a time for all tenants",
 	"cellWide(backlog.Run)":               "finds tenants whose backlog is due; each sample takes its tenant's turn",
 	"cellWide(func)":                      "the history of metrics: one write a minute for all tenants",

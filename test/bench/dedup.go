@@ -44,6 +44,7 @@ func (w *world) deduplication() group {
 		{"ids searched per message with sdk ids", "sdk-full", func(s sample) float64 { return s.searched }, 1, 0.1},
 		{"ids searched per message with own ids", "own-full", func(s sample) float64 { return s.searched }, 0, 0},
 	}
+	w.historyCases(&g)
 	return g
 }
 

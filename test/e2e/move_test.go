@@ -39,6 +39,7 @@ func TestMoves(t *testing.T) {
 		"an export keeps unordered jobs":      testExportKeepsJobs,
 		"clients see no error":                testMoveUnderLoad,
 		"Kafka clients carry on":              testMoveWithKafkaClients,
+		"indexed ids stay duplicates":         testMoveAndImportKeepIndexedIDs,
 		"the old cell refuses":                testMoveFence,
 		"impossible moves are refused":        testMoveRefusals,
 		"a cancelled move changes nothing":    testMoveCancel,
@@ -226,9 +227,9 @@ func testMoveUnderLoad(t *testing.T, s *twoCells) {
 }
 
 // atBroker returns a client that calls a broker of the cell "local" as an outdated gateway would.
-func (c *movable) atBroker(url string) adminClient {
+func (c *movable) atBroker(url string, tokenFlags ...string) adminClient {
 	direct := c.api.at(strings.TrimPrefix(url, "http://"))
-	for line := range strings.Lines(string(c.cells.command("operator-token", "--tenant", c.tenant).body)) {
+	for line := range strings.Lines(string(c.cells.command(append([]string{"operator-token", "--tenant", c.tenant}, tokenFlags...)...).body)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		direct = direct.with(header(name, value))
 	}

@@ -1,5 +1,5 @@
-// Package dedup has what the deduplication cache and the store share: the order of generated transaction ids, and paged
-// reads of hashes. See docs/design/deduplication.md.
+// Package dedup has what the deduplication cache and the store share: the order of generated transaction ids, paged
+// reads of hashes and the format of their index. See docs/design/deduplication.md.
 package dedup
 
 import (
@@ -63,11 +63,13 @@ type ID struct {
 	Hash [16]byte
 	Key  Key
 	New  bool // segment.Frame.NewID
+	// Reusable says that the push has dedupUntil. The database then reads only the backlog, so no search reads unindexed rows for it.
+	Reusable bool
 }
 
 // IDOf returns the ID of a frame.
 func IDOf(f *segment.Frame) ID {
-	return ID{segment.HashID(f.TransactionID), KeyOf(f.TransactionID), f.NewID}
+	return ID{Hash: segment.HashID(f.TransactionID), Key: KeyOf(f.TransactionID), New: f.NewID}
 }
 
 // IDsOf returns the IDs of frames whose hashes, 16 bytes each, are known. If frames is nil, the keys are Unknown.

@@ -87,7 +87,7 @@ BEGIN
 END
 $$;
 
--- queen.sweep_dropped deletes at most p_limit segments and p_limit sidecar rows of dropped partitions, of one tenant or
+-- queen.sweep_dropped deletes at most p_limit segments, sidecar rows and index pages each of dropped partitions, of one tenant or
 -- (p_tenant NULL) of all, and returns how many rows it removed; 0 means that nothing is left that another session is not
 -- sweeping.
 -- Locks: dropped_partitions rows, skipping those another sweep holds. Indexes: the primary keys.
@@ -121,12 +121,13 @@ BEGIN
         LIMIT p_limit
     ) g WHERE t.partition_id = g.partition_id AND t.base_offset = g.base_offset;
     GET DIAGNOSTICS v_count = ROW_COUNT;
-    v_removed := v_removed + v_count;
+    v_removed := v_removed + v_count + queen.purge_dedup_index(v_ids, p_limit);
 
     DELETE FROM queen.dropped_partitions d
     WHERE d.partition_id = ANY (v_ids)
       AND NOT EXISTS (SELECT 1 FROM queen.log_segments s WHERE s.partition_id = d.partition_id)
-      AND NOT EXISTS (SELECT 1 FROM queen.log_txns t WHERE t.partition_id = d.partition_id);
+      AND NOT EXISTS (SELECT 1 FROM queen.log_txns t WHERE t.partition_id = d.partition_id)
+      AND NOT EXISTS (SELECT 1 FROM queen.dedup_runs r WHERE r.partition_id = d.partition_id);
     GET DIAGNOSTICS v_count = ROW_COUNT;
     RETURN v_removed + v_count;
 END

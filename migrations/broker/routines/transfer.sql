@@ -62,6 +62,8 @@ LANGUAGE sql IMMUTABLE AS $$
         ('closed_tenants', 'cell', NULL, NULL),
         ('config_changes', 'cell', NULL, NULL),
         ('config_version', 'cell', NULL, NULL),
+        ('dedup_pages', 'cell', NULL, NULL), -- the target builds its own index, and sweep_dropped deletes the source's
+        ('dedup_runs', 'cell', NULL, NULL),
         ('dropped_partitions', 'cell', NULL, NULL),
         ('epochs', 'cell', NULL, NULL),
         ('expired_groups', 'cell', NULL, NULL),
