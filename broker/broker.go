@@ -178,7 +178,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.overload = overloadControl{Admission: fair.NewAdmission(b.weights.Of), consumersWait: b.consumersWait}
 	b.cfg.Fuse.Paused = b.overload.pushesPaused
 	b.indexer = dedupindex.New(b.features.dedupIndex, log)
-	b.fuser = fuse.New(log, handoffPusher{b.indexer.Watch(deps.Store), b}, b.cfg.Fuse, b.announcePushed)
+	b.fuser = fuse.New(log, handoffPusher{b.spool.Watch(b.indexer.Watch(deps.Store)), b}, b.cfg.Fuse, b.announcePushed)
 	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
 	b.leases = cache.NewLeases(b.cfg.LeaseCacheBytes)
 	b.janitor = b.newJanitor()

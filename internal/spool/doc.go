@@ -10,7 +10,8 @@
 //
 // Reading is by batches. Before a batch is handed out, the folder notes how far it reaches; records that were handed
 // out and not settled come back after a crash, marked as ones that may have been delivered (Record.Unsure); so does the
-// batch that was settled last, since that is noted with the next one only. Reading needs no free space.
+// batch that was settled last, since that is noted with the next one only. Reading needs no free space,
+// except to read ahead of a batch that is still open (Batch.Following).
 //
 // Whole files of another folder may be put into this one before a start, such as those of a machine that will not come
 // back. A second copy of a file is recognised by its key and put into quarantine.

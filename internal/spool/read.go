@@ -2,7 +2,6 @@ package spool
 
 import (
 	"cmp"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,6 +25,8 @@ type Batch struct {
 	Records []Record
 	extents []extent // of Records
 	s       *Spool
+	r       *reader // of its file
+	opened  []key   // of the earlier files that are open: see Following
 	end     int64
 	before  int64 // how far records were handed out when it was made
 }
@@ -94,27 +95,9 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 		if ok, err := s.load(); !ok || err != nil {
 			return nil, err
 		}
-		b := &Batch{s: s, before: r.sent}
-		at := r.early.skip(r.pos)
-		for ; at < int64(len(r.data)); at = r.early.skip(at) {
-			data, skipped, size := r.key.next(r.data[at:])
-			if skipped > 0 {
-				if err := s.spoil(at, int64(skipped)); err != nil {
-					return nil, err
-				}
-				at += int64(skipped)
-				continue
-			}
-			if bytes -= int64(size); (bytes < 0 || len(b.Records) >= records) && b.canEndBefore(data) {
-				break
-			}
-			rec := Record{Data: data, Unsure: at < r.sent}
-			if rec.Unsure {
-				rec.Since = time.UnixMilli(r.since)
-			}
-			b.Records = append(b.Records, rec)
-			b.extents = append(b.extents, extent{at, at + int64(size)})
-			at += int64(size)
+		b, err := s.cut(r, r.pos, records, bytes, true)
+		if err != nil {
+			return nil, err
 		}
 		if len(b.Records) == 0 {
 			if err := s.finish(); err != nil {
@@ -122,17 +105,59 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 			}
 			continue
 		}
-		b.end = at
-		if r.sent <= r.pos || r.since == 0 {
-			r.since = time.Now().UnixMilli()
-		}
-		r.sent = max(r.sent, at)
-		if err := s.note(r.position()); err != nil {
-			r.sent = b.before
+		if err := b.handOut(); err != nil {
 			return nil, err
 		}
 		return b, nil
 	}
+}
+
+// cut makes a batch of a file's unsettled records from an offset on. It moves damage to the quarantine if spoil is set, and otherwise
+// ends there.
+func (s *Spool) cut(r *reader, from int64, records int, bytes int64, spoil bool) (*Batch, error) {
+	b := &Batch{s: s, r: r, before: r.sent}
+	at := r.early.skip(from)
+	for ; at < int64(len(r.data)); at = r.early.skip(at) {
+		data, skipped, size := r.key.next(r.data[at:])
+		if skipped > 0 {
+			if !spoil {
+				break
+			}
+			if err := s.spoil(at, int64(skipped)); err != nil {
+				return nil, err
+			}
+			at += int64(skipped)
+			continue
+		}
+		if bytes -= int64(size); (bytes < 0 || len(b.Records) >= records) && b.canEndBefore(data) {
+			break
+		}
+		rec := Record{Data: data, Unsure: at < r.sent}
+		if rec.Unsure {
+			rec.Since = time.UnixMilli(r.since)
+		}
+		b.Records = append(b.Records, rec)
+		b.extents = append(b.extents, extent{at, at + int64(size)})
+		at += int64(size)
+	}
+	b.end = at
+	return b, nil
+}
+
+// handOut notes on disk that the batch may be delivered from now on.
+func (b *Batch) handOut() error {
+	r := b.r
+	if r.sent <= r.pos || r.since == 0 {
+		r.since = time.Now().UnixMilli()
+	}
+	r.sent = max(r.sent, b.end)
+	err := b.s.save(r)
+	if err != nil {
+		if r.sent = b.before; r != &b.s.reader {
+			b.s.ahead[r.position().Key] = r.position()
+		}
+	}
+	return err
 }
 
 // Settle takes the batch off the spool: its records are delivered or in quarantine.
@@ -155,7 +180,7 @@ func (b *Batch) Return(unsure bool) { b.SettleSome(nil, unsure) }
 // SettleSome settles the records with these indexes and returns the others, of which unsure says that some may have been
 // delivered.
 func (b *Batch) SettleSome(indexes []int, unsure bool) {
-	r := &b.s.reader
+	r := b.r
 	settled := make(extents, len(indexes))
 	for n, i := range indexes {
 		settled[n] = b.extents[i]
@@ -165,7 +190,7 @@ func (b *Batch) SettleSome(indexes []int, unsure bool) {
 	if !unsure {
 		r.sent = b.before
 	}
-	if err := b.s.remember(); err != nil {
+	if err := b.s.save(r); err != nil {
 		b.s.log.Warn("cannot save the spool position; after a crash the batch counts as possibly delivered", "err", err)
 	}
 }
@@ -181,10 +206,7 @@ func (s *Spool) load() (bool, error) {
 		}
 		name := s.files[0]
 		s.mu.Unlock()
-		if err := s.pass(&job{seal: name, err: make(chan error, 1)}); err != nil {
-			return false, err
-		}
-		data, err := readFile(filepath.Join(s.cfg.Dir, name))
+		data, err := s.sealAndRead(name)
 		if err != nil {
 			return false, err
 		}
@@ -199,16 +221,25 @@ func (s *Spool) load() (bool, error) {
 			continue
 		}
 		blind := r.blind
-		*r = reader{name: name, key: k, data: data, pos: int64(fileHead), sent: int64(fileHead), place: r.place, past: r.past}
-		if p := r.place; p.Key == hex.EncodeToString(k[:]) && p.Done >= r.pos && p.Done <= int64(len(data)) {
-			r.pos, r.sent, r.since, r.early = p.Done, p.Sent, p.At, p.Early
-		}
+		*r = s.newReader(name, k, data)
 		if blind {
 			r.sent, r.since = int64(len(data)), begun(name).UnixMilli()
 		}
 		r.spoiled = r.pos
 	}
 	return true, nil
+}
+
+func (s *Spool) sealAndRead(name string) ([]byte, error) {
+	if err := s.pass(&job{seal: name, err: make(chan error, 1)}); err != nil {
+		return nil, err
+	}
+	return readFile(filepath.Join(s.cfg.Dir, name))
+}
+
+func (s *Spool) newReader(name string, k key, data []byte) reader {
+	p := s.positionIn(k, len(data))
+	return reader{name: name, key: k, data: data, pos: p.Done, sent: p.Sent, since: p.At, early: p.Early, place: s.reader.place, past: s.reader.past}
 }
 
 func readFile(path string) ([]byte, error) {
@@ -266,6 +297,7 @@ func (s *Spool) finish() error {
 	if err := s.dropped(size); err != nil {
 		return err
 	}
+	s.forgetAhead(r.key)
 	s.writeDeferred()
 	if s.positionUnsaved { // an invalid position must not apply to the next file
 		return s.savePosition(position{})
@@ -299,12 +331,8 @@ func (s *Spool) Each(f func(data []byte)) error {
 			continue // Next puts it aside
 		}
 		seen[k] = true
-		at := int64(fileHead)
-		var early extents
-		if p := s.reader.place; p.Key == hex.EncodeToString(k[:]) && p.Done >= at && p.Done <= int64(len(data)) {
-			at, early = p.Done, p.Early
-		}
-		for at = early.skip(at); at < int64(len(data)); at = early.skip(at) {
+		p := s.positionIn(k, len(data))
+		for at := p.Early.skip(p.Done); at < int64(len(data)); at = p.Early.skip(at) {
 			rec, skipped, size := k.next(data[at:])
 			if skipped > 0 {
 				at += int64(skipped)

@@ -64,6 +64,7 @@ type Spool struct {
 	number int
 
 	reader          reader
+	ahead           map[string]position              // by key: those in later files; see Following
 	positionUnsaved bool                             // the position file does not hold reader.place
 	deferred        []*deferredFile                  // oldest first
 	together        func(previous, next []byte) bool // see KeepTogether; may be nil
@@ -87,7 +88,7 @@ func Open(log *slog.Logger, cfg Config) (*Spool, error) {
 	if err := s.find(); err != nil {
 		return nil, errors.Join(err, s.unlock())
 	}
-	if err := s.recall(); err != nil {
+	if err := errors.Join(s.recall(), s.recallAhead()); err != nil {
 		return nil, errors.Join(err, s.unlock())
 	}
 	go s.write()

@@ -35,10 +35,11 @@ var (
 
 // backpressure makes a working drain finish however fast producers push. See docs/design/spool.md.
 type backpressure struct {
-	active    bool          // the drain has stored its last batch and is working on the next
-	credit    int64         // cost that may still be spooled: half of what was drained, minus what was spooled meanwhile
-	throttled bool          // a push has lacked credit during this batch
-	changed   chan struct{} // closed and replaced after each batch
+	active    bool               // the drain has stored its last batch and is working on the next
+	credit    int64              // cost that may still be spooled: half of what was drained, minus what was spooled meanwhile
+	throttled bool               // a push has lacked credit during this batch
+	changed   chan struct{}      // closed and replaced after each batch
+	stalled   map[uuid.UUID]bool // not nil while the drain reads ahead: the tenants that it is stuck on
 	waiting   *fair.Budget[uuid.UUID]
 }
 
@@ -90,6 +91,8 @@ func (s *Spool) admitLocked(p *Push) error {
 	switch {
 	case !slices.ContainsFunc(p.Partitions, func(pair store.Pair) bool { return held.partitions[Key{p.Tenant, pair}].Messages > 0 }):
 		return nil
+	case pressure.stalled != nil && !pressure.stalled[p.Tenant] && held.tenants[p.Tenant].cost() <= smallRemainder:
+		return ErrThrottled
 	case !pressure.active:
 		return ErrBehind
 	case held.total.cost() <= smallRemainder:
@@ -119,6 +122,16 @@ func (s *Spool) batchStored(drained Size) (nextRecords int) {
 	s.pressure.credit += drained.cost() / 2
 	s.pressure.wakeWaiters()
 	return nextRecords
+}
+
+// setStalled tells waiting pushes of the progress within a slow batch.
+func (s *Spool) setStalled(tenants map[uuid.UUID]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if tenants != nil || s.pressure.stalled != nil {
+		s.pressure.wakeWaiters()
+	}
+	s.pressure.stalled = tenants
 }
 
 // drainStopped ends backpressure, because the spool is empty or cannot be drained now.

@@ -61,6 +61,7 @@ type batchRecord struct {
 	maybeStoredSince time.Time  // if it may be stored already: the earliest time of that write; otherwise zero
 	partition        *partition // nil if the record is unreadable
 	state            recordState
+	counted          bool // by updateCounts
 	err              error
 }
 
@@ -123,9 +124,8 @@ func (d *drainBatch) noteQuarantine(r *batchRecord, err error) {
 	d.s.deps.Log.Error("a buffered message is in quarantine", "queue", r.rec.Pair.Queue, "partition", r.rec.Pair.Partition, "err", r.err)
 }
 
-// store tries to store all records. It stops at the first round with an error that is not a message's fault, so that no
-// message overtakes an earlier one of its partition.
-func (d *drainBatch) store() error {
+// prepare finds the records' partitions, and rejects the records that cannot be stored safely.
+func (d *drainBatch) prepare() error {
 	for _, t := range d.tenants {
 		if err := d.resolveTenant(t); err != nil {
 			return err
@@ -135,6 +135,12 @@ func (d *drainBatch) store() error {
 		return err
 	}
 	d.rejectExpired()
+	return nil
+}
+
+// storeRounds tries to store all prepared records. It stops at the first round with an error that is not a message's fault, so that no
+// message overtakes an earlier one of its partition.
+func (d *drainBatch) storeRounds() error {
 	for _, round := range d.rounds() {
 		if err := d.storeRound(round); err != nil {
 			return err
@@ -314,12 +320,16 @@ func (d *drainBatch) lookback(run []*batchRecord) time.Duration {
 }
 
 // updateCounts updates the counters for the records that have left the spool. Their requests were counted when they were
-// accepted.
+// accepted. A second call counts nothing twice, but returns the same size.
 func (d *drainBatch) updateCounts() (drained Size) {
 	dropped := map[uuid.UUID]int64{}
 	for _, r := range d.records {
+		if r.partition == nil || r.state == recordPending {
+			continue
+		}
+		drained = drained.plus(sizeOf(r.data))
 		switch {
-		case r.partition == nil || r.state == recordPending:
+		case r.counted:
 			continue
 		case r.state == recordStored:
 			d.s.deps.OnStored(r.rec.Tenant, r.rec.Pair.Queue)
@@ -327,7 +337,7 @@ func (d *drainBatch) updateCounts() (drained Size) {
 			dropped[r.rec.Tenant]++
 			d.s.dropped.Add(1)
 		}
-		drained = drained.plus(sizeOf(r.data))
+		r.counted = true
 		d.s.mu.Lock()
 		d.s.contents.add(Key{r.rec.Tenant, r.rec.Pair}, sizeOf(r.data).negated())
 		d.s.mu.Unlock()

@@ -1,9 +1,7 @@
 package spooling
 
 import (
-	"cmp"
 	"context"
-	"slices"
 	"time"
 )
 
@@ -90,27 +88,7 @@ func (s *Spool) drainOnce(records int) (drained Size, err error) {
 	if err != nil || batch == nil {
 		return Size{}, err
 	}
-	d := &drainBatch{s: s, started: time.Now()}
-	for i := range batch.Records {
-		d.add(&batch.Records[i])
-	}
-	failure := d.store()
-	var settled []int
-	for i, r := range d.records {
-		if messageFault(r.err) {
-			d.noteQuarantine(r, batch.Quarantine(i, r.err.Error()))
-		}
-		if r.state == recordPending {
-			failure = cmp.Or(failure, r.err)
-		} else {
-			settled = append(settled, i)
-		}
-	}
-	if len(settled) == len(d.records) {
-		s.outage.Store(false)
-		failure = batch.Settle()
-	} else {
-		batch.SettleSome(settled, slices.ContainsFunc(d.records, func(r *batchRecord) bool { return OutcomeUnknown(r.err) }))
-	}
-	return d.updateCounts(), failure
+	p := s.newPass(batch)
+	failure := p.store()
+	return p.settle(failure)
 }

@@ -106,7 +106,10 @@ func (s *Spool) StoreStranded(tenant uuid.UUID, records [][]byte) error {
 		}
 		d.add(&spool.Record{Data: data, Unsure: true, Since: d.started.Add(-quarantineLookback)})
 	}
-	failure := d.store()
+	failure := d.prepare()
+	if failure == nil {
+		failure = d.storeRounds()
+	}
 	for _, r := range d.records {
 		if messageFault(r.err) && s.Enabled() {
 			d.noteQuarantine(r, s.deps.Disk.Quarantine(r.data, r.err.Error()))

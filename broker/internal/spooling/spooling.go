@@ -47,7 +47,8 @@ type Deps struct {
 
 	// Resolve finds or creates partitions, in the order of pairs.
 	Resolve func(caller *authn.Identity, pairs []store.Pair) ([]store.Partition, error)
-	// Store pushes runs of different partitions concurrently, and returns when all their Results are filled in.
+	// Store pushes runs of different partitions concurrently, and returns when all their Results are filled in. It is called for
+	// several tenants at once.
 	Store func(runs []Run)
 	// Strand saves the encoded records of a tenant that has left the cell, for a gateway to forward.
 	Strand func(tenant uuid.UUID, records [][]byte) error
@@ -88,6 +89,7 @@ type Spool struct {
 	contents contents
 	writing  int64 // bytes of the appends in progress
 	pressure backpressure
+	reads    map[uuid.UUID]int // by tenant: its reads of hashes in progress
 }
 
 // New returns a Spool. Call Load before using it.
@@ -96,7 +98,7 @@ func New(deps Deps) *Spool {
 		// If a push took two batches, other brokers could store messages between its items.
 		disk.KeepTogether(samePush)
 	}
-	return &Spool{deps: deps, wakeC: make(chan struct{}, 1), pressure: newBackpressure()}
+	return &Spool{deps: deps, wakeC: make(chan struct{}, 1), pressure: newBackpressure(), reads: map[uuid.UUID]int{}}
 }
 
 // Enabled reports whether there is a disk. Without one, Append and Run must not be called.
@@ -138,6 +140,18 @@ func (s *Spool) MessagesOf(tenant uuid.UUID) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.contents.tenants[tenant].Messages
+}
+
+// anyTenant reports whether f is true for a tenant with spooled messages.
+func (s *Spool) anyTenant(f func(uuid.UUID) bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for tenant := range s.contents.tenants {
+		if f(tenant) {
+			return true
+		}
+	}
+	return false
 }
 
 // Wake makes the drain check the spool now.

@@ -183,7 +183,7 @@ var All = append([]Mutant{
 	{
 		"the spool lets go of messages before the database has them",
 		[]Edit{
-			{"broker/internal/spooling/drain.go", "	failure := d.store()\n", "	_ = batch.Settle()\n	failure := d.store()\n"},
+			{"broker/internal/spooling/drain.go", "	failure := p.store()\n", "	_ = batch.Settle()\n	failure := p.store()\n"},
 		},
 		test("./broker", "TestAKillInTheDrainStoresNothingTwice|TestPushesOfAnOutageAreStoredInOrderAfterIt|TestAnUnknownOutcomeIsNeitherLostNorStoredTwice"),
 	},

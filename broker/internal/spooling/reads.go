@@ -1,0 +1,42 @@
+package spooling
+
+import (
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/store"
+)
+
+// Watch returns a db that lets the drain see whose hashes are being read. The drain can then tell a tenant's long load or search from
+// commits that are slow for everybody.
+func (s *Spool) Watch(db fuse.Pusher) fuse.Pusher { return watcher{db, s} }
+
+type watcher struct {
+	fuse.Pusher
+	s *Spool
+}
+
+func (w watcher) Sidecar(ctx context.Context, id int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error) {
+	tenant, _ := dbwork.Tenant(ctx)
+	w.s.addReads(tenant, 1)
+	defer w.s.addReads(tenant, -1)
+	return w.Pusher.Sidecar(ctx, id, window, after, each)
+}
+
+func (s *Spool) addReads(tenant uuid.UUID, n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.reads[tenant] += n; s.reads[tenant] == 0 {
+		delete(s.reads, tenant)
+	}
+}
+
+func (s *Spool) isReading(tenant uuid.UUID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.reads[tenant] > 0
+}
