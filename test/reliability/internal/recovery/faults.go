@@ -17,6 +17,7 @@ type Fault struct {
 
 	title      string
 	config     lab.Config
+	prepare    func(*run, context.Context) error // runs once the queues exist, before the load; may be nil
 	inject     func(*run, context.Context) error // returns when the fault has ended
 	symptom    string                            // proves that the fault had an effect
 	limit      time.Duration                     // of the time to normal service
@@ -54,6 +55,10 @@ var Faults = append([]Fault{
 		Name: "slow-restart", title: "PostgreSQL restarts, with 100 ms commits and 50 more pushes a second",
 		inject: (*run).slowRestart, symptom: bufferedPushes, limit: leaseLimit,
 		consume: object{"concurrency": 4 * concurrency}, // handlers wait for slow commits, so the usual number would barely keep up
+	},
+	{
+		Name: "full-window", title: "PostgreSQL restarts, and one partition has a day's 17 million ids in its window",
+		prepare: (*run).seedHashes, inject: (*run).restart, symptom: bufferedPushes, limit: leaseLimit,
 	},
 	{
 		Name: "full-disk", title: "The database's disk is full for 40 s", config: lab.Config{PostgresVolume: true},
@@ -133,7 +138,7 @@ func (r *run) slowRestart(ctx context.Context) error {
 		return err
 	}
 	r.produce(ctx, "go", 50, 0)
-	return stopFor(ctx, r.lab.Primary, 5*time.Second)
+	return r.restart(ctx)
 }
 
 func (r *run) fullDisk(ctx context.Context) error {

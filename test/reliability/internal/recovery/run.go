@@ -39,6 +39,8 @@ type run struct {
 	queues   []string // that SDKs consume
 	alerts   firedAlerts
 
+	firstOffsets map[partition]int64 // of the partitions whose messages do not start at 0
+
 	celeryCommand []string // nil if the SDK is too old
 	celery        process
 
@@ -133,6 +135,13 @@ func (r *run) startLoad(ctx context.Context) error {
 		if err := errors.Join(r.configure(ctx, sdk, object{"unordered": true, "maxDeliveries": 5}), r.configure(ctx, orderedQueue(sdk), object{})); err != nil {
 			return err
 		}
+	}
+	if prepare := r.fault.prepare; prepare != nil {
+		if err := prepare(r, ctx); err != nil {
+			return err
+		}
+	}
+	for sdk := range r.drivers {
 		if err := r.startWorker(ctx, sdk, r.fault.consume); err != nil {
 			return err
 		}

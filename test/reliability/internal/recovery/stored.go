@@ -65,7 +65,7 @@ func (r *run) readDeadLetters(ctx context.Context) error {
 // readOffsets records where the SDKs' jobs are stored. Their drivers report no offsets, so a second copy would look like a redelivery.
 func (r *run) readOffsets(ctx context.Context) error {
 	for p := range r.sdkPartitions() {
-		for next, end := int64(0), int64(1); next < end; {
+		for next, end := r.firstOffsets[p], r.firstOffsets[p]+1; next < end; {
 			var fetched struct {
 				Entries [1]struct {
 					Error         string
