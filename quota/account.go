@@ -94,9 +94,12 @@ func (acc *account) configureBucket(i limitID, b *limit.Bucket, perSecond, burst
 		acc.raisedAt = now
 		acc.waitlist.DropRetries() // their times were computed at the lower rate
 	}
+	oldRate, oldBurst := b.Rate, b.Burst
 	b.Configure(acc.perGateway(rate), acc.perGateway(whole), now)
 	b.Largest = max(b.Burst, whole)
-	b.Forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
+	if b.Rate != oldRate || b.Burst != oldBurst {
+		b.Forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
+	}
 	b.SetShareKind(acc.shareKind(i))
 }
 
@@ -122,6 +125,7 @@ func (acc *account) refund(a *Admission, now int64) {
 		if b := acc.bucket(i, a.key); b != nil {
 			b.Refill(now)
 			b.Refund(a.taken[i])
+			b.Excess = max(0, b.Excess-a.excess[i])
 		}
 	}
 }

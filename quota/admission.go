@@ -16,6 +16,7 @@ type Admission struct {
 	cluster     *plans.Cluster
 	names       []limit.NameReservation // of new queues and partitions
 	taken       [limitRates]int64       // from each bucket, in millionths of a token
+	excess      [limitRates]int64       // added to each Bucket.Excess
 	key         *keyAccount             // nil when the key has no limits of its own
 	counted     int64                   // messages reserved of the monthly quota
 	month       meter.Month

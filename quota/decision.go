@@ -145,6 +145,10 @@ func (d *decision) commit(a *Admission) {
 		default:
 			b.Take(n)
 		}
+		if b != nil {
+			a.excess[i] = d.excess(i)
+			b.Excess += a.excess[i]
+		}
 	}
 	a.undelivered = d.shadowed[limitDelivery]
 	if ask.Cost == wire.CostDelivery && ask.Wait {

@@ -170,6 +170,7 @@ type Ask struct {
 
 	// Overdraft is for Kafka producers, which size their batches in bytes. The limit on batch items does not apply, and a
 	// batch above half the burst passes once the bucket holds that half. It may leave a debt of up to a minute of the rate.
+	// What a batch has beyond that delays only the next batch of such a size.
 	Overdraft bool
 	// LaterMessages and LaterBytes are the rest of a batch of which this is a part. The request passes only if the monthly and
 	// storage quotas have room for them too, but it takes nothing for them.

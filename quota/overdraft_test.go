@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -17,13 +19,74 @@ func overdraft(messages int) *Ask {
 func TestOverdraft(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(limits(messageRate(10, 20), func(l *plans.Limits) { l.MaxBatchItems = new(int64(5)) }))
-		_ = refused(t, g, c, overdraft(611), start, wire.BatchExceedsBurst, plans.LimitMessages)
 		admit(t, g, c, overdraft(11), start)
 		_ = refused(t, g, c, overdraft(610), start, wire.RateLimited, plans.LimitMessages) // less than half the burst is left
 		later := start.Add(100 * time.Millisecond)
 		admit(t, g, c, overdraft(610), later)
 		_ = refused(t, g, c, push(1), later.Add(time.Minute), wire.RateLimited, plans.LimitMessages)
 		admit(t, g, c, push(1), later.Add(time.Minute+100*time.Millisecond))
+	})
+}
+
+// Of 10,000 messages, 610 put the bucket a minute into debt. The other 9,390 delay only the next batch of over 610.
+func TestOnlyHugeBatchesWaitForMoreThanAMinute(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+		c := clusterWith(messageRate(10, 20))
+		wantWait := func(ask *Ask, now time.Time, want time.Duration) {
+			t.Helper()
+			ask.Fingerprint = uint64(ask.Messages)
+			if got := refused(t, g, c, ask, now, wire.RateLimited, plans.LimitMessages).RetryAfter; got != want {
+				t.Fatalf("%d messages must wait %v, want %v", ask.Messages, got, want)
+			}
+		}
+		g.Refund(admit(t, g, c, overdraft(50_000), start), start) // a failed push leaves no debt
+		admit(t, g, c, overdraft(10_000), start)
+		c = edited(c, messageRate(10, 20)) // a new snapshot forgives nothing
+		wantWait(overdraft(611), start, 999*time.Second)
+		wantWait(push(10), start, time.Minute)
+		admit(t, g, c, push(10), start.Add(time.Minute))
+		admit(t, g, c, overdraft(610), start.Add(2*time.Minute))
+		wantWait(overdraft(611), start.Add(1060*time.Second), time.Second) // the other two took 62 seconds of the rate
+		admit(t, g, c, overdraft(611), start.Add(1061*time.Second))
+	})
+}
+
+// Two gateways admit pushes and Kafka batches of all sizes, while the plan is edited and idle state is dropped.
+func TestOverdraftsStayWithinTheRateTheBurstAndOneRequest(t *testing.T) {
+	t.Parallel()
+	a, b, _ := pairOfGates(t)
+	rapid.Check(t, func(t *rapid.T) {
+		const rate, burst = 10, 20
+		gates := []*Gate{a, b}
+		if rapid.Bool().Draw(t, "without Redis") {
+			gates = []*Gate{testGate()}
+		}
+		c, now := clusterWith(messageRate(rate, burst)), start
+		ahead, largest := 0.0, 0 // ahead is the most by which any period up to now exceeds the rate
+		for range 60 {
+			pause := time.Duration(rapid.SampledFrom([]int{0, 1, 2, 30, 61, 400}).Draw(t, "seconds")) * time.Second
+			now, ahead = now.Add(pause), max(0, ahead-rate*pause.Seconds())
+			g, ask := gates[rapid.IntRange(0, len(gates)-1).Draw(t, "gateway")], push(rapid.IntRange(1, burst).Draw(t, "push"))
+			if rapid.Bool().Draw(t, "Kafka") {
+				ask = overdraft(rapid.SampledFrom([]int{5, 300, 610, 611, 2000, 9000}).Draw(t, "batch"))
+			}
+			if rapid.Bool().Draw(t, "edit") {
+				c = edited(c, messageRate(rate, burst))
+			}
+			g.Sweep(now)
+			adm, _, err := g.Admit(c, ask, now)
+			if err != nil {
+				if err.Code != wire.RateLimited {
+					t.Fatal(err)
+				}
+				continue
+			}
+			g.Settle(adm, Outcome{}, now)
+			ahead, largest = ahead+float64(ask.Messages), max(largest, ask.Messages)
+			if ahead > float64(burst+largest) {
+				t.Fatalf("%v messages beyond the rate; the largest request had %d", ahead, largest)
+			}
+		}
 	})
 }
 
@@ -62,10 +125,8 @@ func TestPrepaidMessagesCountForTheMonthButNotForTheRate(t *testing.T) {
 			t.Fatal(err)
 		}
 		ask := overdraft(1000)
-		ask.Prepaid = 389
-		_ = refused(t, g, c, ask, start, wire.BatchExceedsBurst, plans.LimitMessages)
-		ask.Prepaid = 390
+		ask.Prepaid = 990
 		admit(t, g, c, ask, start)
-		_ = refused(t, g, c, push(1), start.Add(time.Minute), wire.QuotaExceeded, plans.LimitMonth)
+		_ = refused(t, g, c, push(1), start, wire.QuotaExceeded, plans.LimitMonth)
 	})
 }

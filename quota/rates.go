@@ -23,14 +23,14 @@ func (d *decision) bucket(i limitID) *limit.Bucket { return d.acc.bucket(i, d.ke
 // demand returns the request's amount of a rate and its need, the level at which it passes; a nil bucket if it takes
 // nothing. A pop passes while the bucket holds one message, and its deliveries are debited afterwards.
 func (d *decision) demand(i limitID) (b *limit.Bucket, n, need int64) {
-	if n = limit.Units(d.ask.amount(i)); n == 0 || !specs[i].costs[d.ask.Cost] {
+	if n = d.amount(i); n == 0 || !specs[i].costs[d.ask.Cost] {
 		return nil, 0, 0
 	}
 	if b = d.bucket(i); b == nil {
 		return nil, 0, 0
 	}
 	if d.overdraws(i) {
-		return b, n, min(n, b.Burst/2) + d.reserved[i]
+		return b, n, min(n, b.Burst/2) + d.reserved[i] + d.owed(i)
 	}
 	b.MakeRoom(n, d.t)
 	need = n + d.reserved[i]
@@ -40,7 +40,7 @@ func (d *decision) demand(i limitID) (b *limit.Bucket, n, need int64) {
 	return b, n, need
 }
 
-// overdraftSeconds bounds the debt of Ask.Overdraft, which also delays the cluster's other producers.
+// overdraftSeconds bounds how long an Ask.Overdraft delays the cluster's other producers.
 const overdraftSeconds = 60
 
 // overdraws reports whether the request may take more of a rate than its bucket holds.
@@ -54,6 +54,28 @@ func (d *decision) largest(i limitID, b *limit.Bucket) int64 {
 		return max(b.Largest, b.Largest/2+limit.Micro(overdraftSeconds*d.perSecond(i)))
 	}
 	return b.Largest
+}
+
+// amount returns the tokens that the request takes from a rate's level.
+func (d *decision) amount(i limitID) int64 { return limit.Units(d.ask.amount(i)) - d.excess(i) }
+
+// excess returns the part of an overdraft that goes to Bucket.Excess instead.
+func (d *decision) excess(i limitID) int64 {
+	if !d.overdraws(i) || !d.acc.active[i] || d.bucket(i) == nil {
+		return 0
+	}
+	return max(0, limit.Units(d.ask.amount(i))-d.largest(i, d.bucket(i)))
+}
+
+// owed returns the earlier excess that must be repaid before the request passes. Only a request with an excess of its own waits
+// for that. It takes no place in the backlog or the waitlist meanwhile, where it would delay other producers.
+func (d *decision) owed(i limitID) int64 {
+	if d.excess(i) == 0 {
+		return 0
+	}
+	b := d.bucket(i)
+	b.Refill(d.t)
+	return b.Excess
 }
 
 // ownerText picks the wording for a key's rate or a cluster's.
@@ -146,7 +168,7 @@ func (d *decision) waitFor(i limitID) time.Duration {
 
 // joinBacklog is like waitFor, and adds the request to the rate's backlog.
 func (d *decision) joinBacklog(i limitID) time.Duration {
-	if wait := d.waitFor(i); wait == 0 || d.waitsForShare(i, d.bucket(i)) {
+	if wait := d.waitFor(i); wait == 0 || d.owed(i) > 0 || d.waitsForShare(i, d.bucket(i)) {
 		return wait
 	}
 	b, n, need := d.demand(i)

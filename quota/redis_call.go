@@ -168,9 +168,11 @@ func (f *fleet) addRequest(call *scriptCall, l *ledger, checks *redisChecks) {
 func (b calledBucket) fillRate(rate *decide.Rate, d *decision) {
 	_, rate.Amount, rate.Need = d.demand(b.limit)
 	rate.Mode, rate.Ack = d.acc.scriptMode(b.limit), isAck(d.ask.Cost)
-	rate.TooLarge = rate.Amount > rate.Burst && (!d.overdraws(b.limit) || rate.Amount > d.largest(b.limit, b.mirror))
+	rate.TooLarge = rate.Amount > rate.Burst && !d.overdraws(b.limit)
+	owed := d.owed(b.limit) // the script knows the current value
+	rate.Excess, rate.Need = d.excess(b.limit), rate.Need-owed
 	if d.ask.produces() {
-		rate.ShareNeed = d.shareNeed(b.limit)
+		rate.ShareNeed = d.shareNeed(b.limit) - owed
 	}
 
 	// Leased tokens pay first. Other requests must not spend them while the call is in flight.

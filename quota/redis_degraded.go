@@ -36,9 +36,9 @@ func (f *fleet) degrade(l *ledger, t int64) {
 // degrade moves the lease into b. Redis has already charged those tokens, so they offset the debit.
 func (u *bucketUpdate) degrade(b *limit.Bucket) {
 	b.Refund(u.Left)
-	debit := u.Debit - u.Left
+	debit, excess := u.Debit-u.Left, u.Excess
 	u.reset()
-	u.Debit = debit
+	u.Debit, u.Excess = debit, excess
 }
 
 // resume makes the account mirror Redis again, and reports what it has spent in the meantime.
@@ -55,6 +55,7 @@ func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
 		}
 		// Tokens that the gateway's own bucket has regained are not owed: a cluster below its rate must not end up in debt.
 		u.Debit = max(0, min(u.Debit, (b.Capacity-b.Level)/gateways))
+		u.Excess = min(u.Excess, b.Excess)
 		// The level already reflects the debit, which the script applies after the ceiling.
 		u.Ceiling, u.HasCeiling = b.Level+u.Debit, b.Configured
 	}
@@ -77,9 +78,11 @@ func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
 func (s *syncState) adjustDebits(a *Admission, sign int64) {
 	for _, i := range clusterRates {
 		s.rates[i].Debit += sign * a.taken[i]
+		s.rates[i].Excess += sign * a.excess[i]
 	}
 	if k := a.key; k != nil {
 		k.requestsUpdate.Debit += sign * a.taken[limitKeyRequests]
 		k.messagesUpdate.Debit += sign * a.taken[limitKeyMessages]
+		k.messagesUpdate.Excess += sign * a.excess[limitKeyMessages]
 	}
 }

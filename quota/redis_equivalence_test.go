@@ -60,6 +60,9 @@ func TestTheScriptCountsAsTheBucketDoes(t *testing.T) {
 				switch ask.Cost {
 				case wire.CostMessages:
 					ask.Messages = rapid.IntRange(0, 32).Draw(t, "messages")
+					if ask.Overdraft = rapid.Bool().Draw(t, "Kafka"); ask.Overdraft {
+						ask.Messages *= rapid.SampledFrom([]int{1, 100}).Draw(t, "times")
+					}
 				case wire.CostDelivery:
 					ask.Wait, ask.Deadline = rapid.Bool().Draw(t, "waits"), now.Add(time.Minute)
 				}

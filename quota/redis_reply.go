@@ -33,6 +33,7 @@ func (f *fleet) mirror(l *ledger, call *scriptCall) {
 			continue
 		}
 		b.Level, b.Remainder, b.At, b.Rate = r.Level, r.Remainder*nanosPerMicro, max(b.At, call.t), r.RefillRate
+		b.Excess = r.Excess
 		b.Backlog, b.AckBacklog = limit.Backlog{Owed: r.Backlog, At: b.At}, limit.Backlog{Owed: r.AckBacklog, At: b.At}
 		b.Share = limit.Share{Kind: b.Share.Kind, Open: r.ShareTTL > 0, Level: r.ShareLevel, Expires: b.At + r.ShareTTL*nanosPerMicro}
 		s.waitlist.throttled = s.waitlist.throttled || r.Backlog > 0 || b.Share.Open
@@ -105,6 +106,7 @@ func (f *fleet) undo(s *syncState, call *scriptCall) {
 	for i, b := range call.buckets {
 		if call.charged(i) {
 			b.pending.Refund += call.Rates[i].Amount
+			b.pending.Excess -= call.Rates[i].Excess
 		}
 	}
 	s.storage.change -= call.Storage.Amount

@@ -49,6 +49,7 @@ func (f *fleet) refund(l *ledger, a *Admission, now time.Time) {
 	if a.inRedis && s.mirrors {
 		for _, i := range clusterRates {
 			s.rates[i].Refund += a.taken[i]
+			s.rates[i].Excess -= a.excess[i]
 		}
 		f.refundKey(l, s, a, now)
 	}
@@ -81,6 +82,7 @@ func (f *fleet) refundKey(l *ledger, s *syncState, a *Admission, now time.Time) 
 	}
 	a.key.requestsUpdate.Refund += a.taken[limitKeyRequests]
 	a.key.messagesUpdate.Refund += a.taken[limitKeyMessages]
+	a.key.messagesUpdate.Excess -= a.excess[limitKeyMessages]
 	f.flushKey(l, s, a.key, now)
 }
 

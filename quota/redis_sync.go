@@ -47,7 +47,9 @@ type bucketUpdate struct {
 }
 
 // due reports whether the update must be sent even without a request.
-func (u *bucketUpdate) due() bool { return u.Refund+u.Debit > 0 || u.planChanged || u.OpenShare }
+func (u *bucketUpdate) due() bool {
+	return u.Refund+u.Debit > 0 || u.Excess != 0 || u.planChanged || u.OpenShare
+}
 
 // reset drops the lease and the changes, and keeps the measured demand.
 func (u *bucketUpdate) reset() { *u = bucketUpdate{Lease: limit.Lease{Demand: u.Demand}} }

@@ -29,7 +29,9 @@ func (a *Ask) produces() bool { return stores[a.Cost] && !a.Trace || a.Cost == w
 func producerBit(i limitID) waitlist.RateSet { return 1 << (i + 2*limitRates) }
 
 // hasShare reports whether the request may use the share of b.
-func (d *decision) hasShare(b *limit.Bucket) bool { return b.Share.Open && d.ask.produces() }
+func (d *decision) hasShare(b *limit.Bucket) bool {
+	return b.Share.Open && d.ask.produces() && (b.Excess == 0 || d.excess(limitMessages) == 0)
+}
 
 // shareNeed returns the level of a rate's share at which the request passes.
 func (d *decision) shareNeed(i limitID) int64 {
@@ -67,7 +69,7 @@ func (d *decision) starved(i limitID, b *limit.Bucket) bool {
 	}
 	recent, debt := d.acc.waitlist.Recent(), b.Share.Level-b.Level
 	if recent.Delivered == 0 { // deliveries are measured only after a refusal; until then, the shorter wait decides
-		return debt > (limit.ShareDivisor-1)*max(limit.Units(d.ask.amount(limitMessages))-b.Share.Level, 0)
+		return debt > (limit.ShareDivisor-1)*max(d.amount(limitMessages)-b.Share.Level, 0)
 	}
 	// During its first wait, the deliveries may be those of the producer's previous batch.
 	if t := &d.position.Ticket; t.Rank > waitlist.Refused && d.acc.waitlist.OnlyDeliveredSince(d.t-(d.now.UnixNano()-t.Arrived)) {

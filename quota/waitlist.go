@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/wire"
 )
@@ -35,7 +34,7 @@ func (d *decision) locate() {
 		return
 	}
 	w, p := d.acc.waitlist, &d.position
-	p.Now, p.Messages = d.t, limit.Units(d.ask.amount(limitMessages))
+	p.Now, p.Messages = d.t, d.amount(limitMessages)
 	if d.key != nil {
 		p.Key = binary.LittleEndian.Uint64(d.key.id[8:])
 	}
@@ -114,8 +113,11 @@ func refusingRate(err *wire.Error) (limitID, bool) {
 // joinsWaitlist reports whether err is left to completeRefusal, which counts it unless the request is delayed instead.
 func (d *decision) joinsWaitlist(err *wire.Error) bool {
 	_, ok := refusingRate(err)
-	return ok && d.ask.Fingerprint != 0
+	return ok && d.ask.Fingerprint != 0 && !d.owes()
 }
+
+// owes reports whether the request waits for the excess of an earlier overdraft.
+func (d *decision) owes() bool { return d.owed(limitKeyMessages)+d.owed(limitMessages) > 0 }
 
 // HeadRefused gives a request that AskHead refused for a rate its place in the waitlist, and corrects the wait in err and
 // report. It needs the Cost, Key and Fingerprint of a. Other refusals are left as they are. In a fleet it may wait for Redis.
@@ -139,6 +141,9 @@ func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Repo
 	d := &l.decision
 	d.begin(&l.acc, c, *a, head, now, t)
 	defer d.clear()
+	if d.owes() {
+		return
+	}
 
 	g.openShares(l)
 	next := d.nextTicket(refusing)
@@ -168,7 +173,7 @@ func (d *decision) nextTicket(refusing limitID) waitlist.Ticket {
 	}
 	t.ID, t.Key, t.Rank = d.ask.Fingerprint, d.position.Key, min(t.Rank+1, waitlist.Last)
 	for i := range limitRates {
-		t.Amounts[i] = max(t.Amounts[i], limit.Units(d.ask.amount(i)))
+		t.Amounts[i] = max(t.Amounts[i], d.amount(i))
 	}
 	t.Rates = d.ticketBits(refusing)
 	for i := refusing + 1; i < limitRates; i++ {

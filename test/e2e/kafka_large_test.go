@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// The batch is paid for in parts, and each limit would let one part pass.
+// The rate admits the batch, and each limit would let a part of it pass.
 func kafkaRefusedBatchesStoreNoPart(k *kafkaCluster) {
 	k.create("t", 1)
 	for limit, want := range map[string]error{
@@ -45,29 +45,34 @@ func kafkaRefusedBatchesStoreNoPart(k *kafkaCluster) {
 	}
 }
 
-// The plan admits at most 650 records at once, and needs over an hour for the batch.
+// The plan needs over an hour for each batch.
 func kafkaLargeBatchesAreStoredWhole(k *kafkaCluster) {
 	k.create("t", 1)
 	k.c.override(k.T, `{"max_msgs_per_sec":10,"msgs_burst":100}`)
 	k.c.settle(k.T)
 	const size = 40_000
-	c := k.connect(k.c.produce)
-	produce := func(timeoutMillis, sequence int32, n int) kmsg.ProduceResponseTopicPartition {
-		return kafkaCall[*kmsg.ProduceResponse](c, produceRequest(-1, timeoutMillis, rawBatch(7, sequence, n, "1"))).Topics[0].Partitions[0]
+	produce := func(producer int64, timeoutMillis int32) kmsg.ProduceResponseTopicPartition {
+		request := produceRequest(-1, timeoutMillis, rawBatch(producer, min(0, int32(producer)), size, "1"))
+		return kafkaCall[*kmsg.ProduceResponse](k.connect(k.c.produce), request).Topics[0].Partitions[0]
 	}
-	k.wantCode("a batch that needs more time", produce(1, 0, size).ErrorCode, kerr.NotEnoughReplicas)
-	k.wantCode("the batch behind it", produce(1, size, 1).ErrorCode, kerr.NotEnoughReplicas)
-	if n := k.offsetAt("t", -1); n != 0 {
-		k.Errorf("%d records of refused batches are stored", n)
+	if got := produce(-1, 30_000); got.ErrorCode != 0 || k.offsetAt("t", -1) != size {
+		k.Fatalf("a batch without idempotence: %+v", got)
+	}
+	for _, producer := range []int64{-1, 7} {
+		k.wantCode("the next batch, on another connection", produce(producer, 1).ErrorCode, kerr.NotEnoughReplicas)
+	}
+	if n := k.offsetAt("t", -1); n != size {
+		k.Errorf("%d records of refused batches are stored", n-size)
 	}
 
-	// The batch is still too large for one admission. The quota has room only if the payments have not counted.
-	k.c.override(k.T, `{"max_msgs_per_sec":660,"msgs_burst":100,"monthly_msgs_quota":40000}`)
+	// The quota has room only if the refused batches have not counted.
+	k.c.override(k.T, `{"max_msgs_per_sec":40000,"msgs_burst":100,"monthly_msgs_quota":80000}`)
 	k.c.settle(k.T)
-	if got := produce(30_000, 0, size); got.ErrorCode != 0 || got.BaseOffset != 0 || k.offsetAt("t", -1) != size {
-		k.Fatalf("the retry: %+v", got)
+	testkit.Eventually(k, time.Minute, "the retry at a higher rate", func() bool { return produce(7, 30_000).ErrorCode == 0 })
+	if n := k.offsetAt("t", -1); n != 2*size {
+		k.Errorf("%d records are stored, want %d", n, 2*size)
 	}
-	k.awaitUsage(size, 0)
+	k.awaitUsage(2*size, 0)
 }
 
 func kafkaLargeUnackedBatchesAreStored(k *kafkaCluster) {

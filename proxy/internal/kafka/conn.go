@@ -55,7 +55,6 @@ type conn struct {
 	loggedIn  bool
 
 	sequences sequences
-	credit    credit
 	fetched   map[[16]byte]string // the names of the topics in the last Fetch, by id
 	idleUntil time.Time           // until when a Fetch continues the long poll of the empty one before it
 

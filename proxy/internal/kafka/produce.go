@@ -24,8 +24,10 @@ import (
 const (
 	maxProduceDelay  = 25 * time.Second
 	maxRecordHeaders = 1000
-	// maxUnackedWait is how long the gateway retries records sent with acks=0 without any progress.
-	maxUnackedWait = 5 * time.Minute
+	// maxUnackedWait is how long the gateway retries records sent with acks=0 without any progress. A rate gets longer, because
+	// the largest request takes 42 minutes of the smallest built-in plan.
+	maxUnackedWait     = 5 * time.Minute
+	maxUnackedRateWait = time.Hour
 
 	// Bits of a batch's attributes.
 	codecBits       = 0x07
@@ -90,15 +92,11 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 	if req.Acks == 0 {
 		c.storeUnacked(valid)
 	} else if len(valid) > 0 {
-		if throttle := c.storeAll(valid, c.start.Add(patience)); c.needsThrottle(throttle, patience) {
+		if throttle, _ := c.storeAll(valid, c.start.Add(patience)); c.needsThrottle(throttle, patience) {
 			resp.ThrottleMillis = throttle
 		}
 	}
 	for _, b := range all {
-		if b.out.ErrorCode == kerr.NotEnoughReplicas.Code && req.Acks != 0 && b.ProducerID >= 0 && c.credit.balance() > 0 {
-			c.sequences.postpone(b) // closing would lose the credit
-			continue
-		}
 		// Closing takes the place of Kafka's sequence check: the batches behind a failed one are never stored ahead of it. It is
 		// also how a client with acks=0 learns of a failure.
 		if b.failed() && (b.ProducerID >= 0 || req.Acks == 0) {
@@ -150,10 +148,10 @@ func (c *conn) storeUnacked(batches []*batch) {
 	c.unacked = true
 	defer func() { c.unacked = false }()
 	for giveUp := c.start.Add(maxUnackedWait); len(batches) > 0; c.pause(refusalPause) {
-		waiting, paid := len(batches), c.credit.balance()
-		c.storeAll(batches, time.Now().Add(maxProduceDelay))
+		waiting := len(batches)
+		_, r := c.storeAll(batches, time.Now().Add(maxProduceDelay))
 		batches = slices.DeleteFunc(batches, func(b *batch) bool { return b.out.ErrorCode != kerr.NotEnoughReplicas.Code })
-		if len(batches) < waiting || c.credit.balance() > paid {
+		if len(batches) < waiting || r != nil && r.Code == wire.RateLimited && time.Since(c.start) < maxUnackedRateWait {
 			giveUp = time.Now().Add(maxUnackedWait)
 		}
 		if len(batches) == 0 || c.ending != nil || c.gatewayDrains() || time.Now().After(giveUp) {
@@ -162,13 +160,13 @@ func (c *conn) storeUnacked(batches []*batch) {
 	}
 }
 
-// storeAll stores batches and sets their results. It returns the throttle time.
-func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
-	debt, r := c.storeWhole(batches, deadline)
+// storeAll stores batches and sets their results. It returns the throttle time, and the refusal if there is one.
+func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _ *refusal) {
+	debt, r := c.store(batches, deadline)
 	// The batches may be acceptable one by one. The first that is not gets its error, and the client sends the rest again.
 	if len(batches) > 1 && r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
 		for r = nil; r == nil && len(batches) > 0; {
-			if debt, r = c.storeWhole(batches[:1], deadline); r == nil {
+			if debt, r = c.store(batches[:1], deadline); r == nil {
 				batches = batches[1:]
 			}
 		}
@@ -178,7 +176,7 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
 		batches = batches[:min(1, len(batches))]
 	}
 	if r == nil {
-		return throttleMillis(debt)
+		return throttleMillis(debt), nil
 	}
 	for _, b := range batches {
 		b.fail(kafkawire.ProduceError(r.Error).Code, r.message())
@@ -186,40 +184,27 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
 	// Many clients retry only a few times, so part of the wait is spent here.
 	paused := max(0, min(r.RetryAfter, time.Until(deadline)))
 	c.pause(paused)
-	return r.throttle(paused)
-}
-
-// push is the batches that go to a broker in one call.
-type push struct {
-	batches  []*batch
-	deadline time.Time
-	prepaid  int       // how many of its records the connection's credit pays for
-	cost     quota.Ask // known after the first attempt
-}
-
-func (c *conn) produceCall(p *push) *Call {
-	return &Call{Route: kafkawire.Produce, Target: p.batches[0].topic, MaxDelay: time.Until(p.deadline), Unacked: c.unacked}
+	return r.throttle(paused), r
 }
 
 // store is attempt, repeated during an outage until the deadline.
-func (c *conn) store(p *push) (debt time.Duration, r *refusal) {
+func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
 	for {
-		if debt, r = c.attempt(p); !c.awaitRecovery(r, p.deadline) {
+		if debt, r = c.attempt(batches, deadline); !c.awaitRecovery(r, deadline) {
 			return debt, r
 		}
 	}
 }
 
-// attempt sends a push once, and sets the results of its batches unless it is refused.
-func (c *conn) attempt(p *push) (debt time.Duration, _ *refusal) {
+// attempt sends batches in one push, and sets their results unless it is refused.
+func (c *conn) attempt(batches []*batch, deadline time.Time) (debt time.Duration, _ *refusal) {
 	e := encoder{session: c.session}
 	defer func() { e.body.Release() }()
-	batches, call := p.batches, c.produceCall(p)
+	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: time.Until(deadline), Unacked: c.unacked}
 	call.Prepare = func(limit int) *wire.Error {
 		err := e.encode(batches, limit)
 		if err == nil {
-			e.cost.Prepaid = p.prepaid
-			call.Body, call.Cost, p.cost = e.body.Bytes, e.cost, e.cost
+			call.Body, call.Cost = e.body.Bytes, e.cost
 		}
 		return err
 	}

@@ -31,7 +31,6 @@ const (
 type refusal struct {
 	*wire.Error
 	requestID string
-	limit     float64 // the value of the plan's limit that was exceeded, or 0
 }
 
 // refusalOf returns the error in a response, or nil.
@@ -45,7 +44,6 @@ func refusalOf(resp *fasthttp.Response) *refusal {
 		RequestID    string `json:"request_id"`
 		RetryAfterMs int64  `json:"retry_after_ms"`
 		Outcome      wire.Outcome
-		Limit        struct{ Limit float64 }
 	}
 	if json.Unmarshal(resp.Body(), &body) != nil || body.Code == "" {
 		return &refusal{Error: &wire.Error{Code: wire.BadGateway, Outcome: wire.OutcomeUnknown}}
@@ -54,7 +52,7 @@ func refusalOf(resp *fasthttp.Response) *refusal {
 	if e.Code.Text() == "" { // of a newer broker
 		e.Code = wire.Internal
 	}
-	return &refusal{e, body.RequestID, body.Limit.Limit}
+	return &refusal{e, body.RequestID}
 }
 
 // message returns the text for a response's error_message; nil for nil.

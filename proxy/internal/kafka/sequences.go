@@ -57,13 +57,6 @@ func (s *sequences) admit(b *batch) bool {
 	return false
 }
 
-// postpone makes the producer's partition wait for a retry of b.
-func (s *sequences) postpone(b *batch) {
-	if key := s.key(b); s.refused[key] == inOrder {
-		s.refused[key] = b.FirstSequence
-	}
-}
-
 // checkSequences asks a broker about the batches that admit would refuse as the first of their partition. After any error they
 // just need their retry, as with a broker of an earlier release, which lacks the route.
 func (c *conn) checkSequences(batches []*batch, deadline time.Time) {

@@ -6,6 +6,7 @@
 --   leased     the sum of their tokens
 --   own_lease  the calling gateway's, if it has one
 --   share      the producers' share, while it is open
+--   excess     as in limit.Bucket
 --   dirty      whether it must be saved
 
 -- growth returns the tokens that a rate yields in the elapsed time on top of a remainder, and the new remainder. It multiplies
@@ -34,13 +35,14 @@ local function refill_until(b, time)
   local elapsed, full = time - b.at, capacity(b)
   if elapsed <= 0 then return end
   b.at = time
-  if b.level < full then
+  if b.level < full + b.excess then
     local grown, remainder = growth(refill_rate(b), elapsed, b.remainder)
     if call.connected < call.gateways then b.withheld = b.withheld + max(0, growth(b.per_second, elapsed, 0) - grown) end
-    if grown >= full - b.level then
-      b.level, b.remainder = full, 0
+    local room = full - b.level
+    if grown >= room + b.excess then
+      b.level, b.excess, b.remainder = full, 0, 0
     else
-      b.level, b.remainder = b.level + grown, remainder
+      b.level, b.excess, b.remainder = b.level + min(grown, room), b.excess - max(0, grown - room), remainder
     end
   end
   if b.withheld > 0 then b.withheld = max(0, min(b.withheld, full - b.level)) end
@@ -61,6 +63,9 @@ local function refill(b)
   end
   refill_until(b, now)
 end
+
+-- owed_before returns the earlier excess that must be repaid before a request passes.
+local function owed_before(b, rate) return rate.excess > 0 and b.excess or 0 end
 
 -- backlog_left returns what remains of a backlog that was owed at the time since. It shrinks at four thirds of the refill rate.
 local function backlog_left(b, owed, since)

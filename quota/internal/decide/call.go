@@ -67,6 +67,7 @@ type Rate struct {
 	// The request.
 	Mode      Mode
 	Amount    int64 // the tokens that it takes
+	Excess    int64 // what it adds to limit.Bucket.Excess; if positive, it must wait for the earlier excess too
 	FromLease int64 // the part of Amount that the gateway's lease pays
 	Need      int64 // the level at which it passes: below Amount if it may go into debt, above if retries have priority
 	ShareNeed int64 // the same for the producers' share; 0 if it may not use the share
@@ -80,6 +81,7 @@ type Rate struct {
 type Update struct {
 	Refund    int64 // tokens of requests that took no effect, and of a returned lease
 	Debit     int64 // tokens spent without asking Redis
+	Excess    int64 // added without asking Redis; negative for a request that took no effect
 	Backlog   int64 // tokens of requests refused without asking Redis
 	OpenShare bool  // open the producers' share, or keep it open
 
@@ -156,6 +158,7 @@ type Reply struct {
 type RateReply struct {
 	Over       bool
 	Level      int64 // including Rate.FromLease
+	Excess     int64
 	Remainder  int64 // as in storedBucket
 	RefillRate int64 // per second; below the plan's while tokens are withheld
 	Backlog    int64 // tokens that refused requests wait for

@@ -72,6 +72,7 @@ local function update_bucket(b, rate, update)
     b.level, b.dirty = b.level - update.debit, true
     if b.level < rate.floor then b.level, b.remainder = rate.floor, 0 end
   end
+  if update.excess ~= 0 then b.excess, b.dirty = max(0, b.excess + update.excess), true end
   if update.backlog > 0 then extend_backlog(b, update.backlog) end
 end
 
@@ -86,10 +87,11 @@ local function check_rates(rates)
   local results = {}
   for i = 1, #rates do
     local rate, b = rates[i], buckets[i]
-    local fits = level_beside_share(b) + rate.from_lease >= rate.need or share_covers(b, rate)
+    local fits = level_beside_share(b) + rate.from_lease >= rate.need + owed_before(b, rate) or share_covers(b, rate)
     results[i] = {
       over = apply_mode(rate.mode, rate.too_large or not fits),
       level = b.level + rate.from_lease,
+      excess = b.excess,
       remainder = b.remainder,
       refill_rate = refill_rate(b),
       backlog = backlog_left(b, b.backlog, b.backlog_at),
@@ -111,7 +113,8 @@ local function join_backlogs(rates, results)
     if results[i].over and rate.mode == ENFORCE then
       first = first or rate
       if first.too_large then return end
-      if not rate.too_large and (rate.per_key or not first.per_key) then join_backlog(buckets[i], rate, results[i]) end
+      local joins = not rate.too_large and owed_before(buckets[i], rate) == 0 and (rate.per_key or not first.per_key)
+      if joins then join_backlog(buckets[i], rate, results[i]) end
     end
   end
 end
@@ -130,6 +133,7 @@ local function take_tokens(rates, results)
       elseif b.level < 0 and is_message_share(b, rate.share_capacity) then
         open_share(b, rate, b.level) -- a producer's overdraft, which a share that opened later would forgive
       end
+      b.excess = b.excess + rate.excess
     end
   end
 end

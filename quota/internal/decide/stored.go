@@ -17,7 +17,8 @@ type storedBucket struct {
 	Withheld int64 // refill kept back for gateways whose heartbeat is missing
 }
 
-// storedLease holds the tokens that a gateway has taken in advance.
+// storedLease holds the tokens that a gateway has taken in advance. The lease of gateway -1 has no tokens, and its Sequence is
+// limit.Bucket.Excess. Releases before 0.9.0 preserve it.
 type storedLease struct {
 	Gateway  int64
 	Tokens   int64

@@ -36,6 +36,10 @@ type Bucket struct {
 
 	Largest int64 // the most that one request may take: the plan's whole burst, even in degraded mode
 
+	// Excess is the part of an overdraft that Level does not show, so that it delays only the next such overdraft. Refill that a
+	// full bucket cannot hold repays it.
+	Excess int64
+
 	Window time.Duration // Capacity / Rate: the time from empty to full
 
 	Backlog    Backlog // promised to refused callers
@@ -109,15 +113,16 @@ func (b *Bucket) Refill(now int64) {
 }
 
 func (b *Bucket) grow(dt int64) {
-	if b.Level == b.Capacity {
+	if b.Level == b.Capacity && b.Excess == 0 {
 		return
 	}
 	grown, rem := growth(b.Rate, dt, b.Remainder)
-	if grown >= b.Capacity-b.Level {
-		b.Level, b.Remainder = b.Capacity, 0
+	room := b.Capacity - b.Level
+	if grown >= room+b.Excess {
+		b.Level, b.Excess, b.Remainder = b.Capacity, 0, 0
 		return
 	}
-	b.Level, b.Remainder = b.Level+grown, rem
+	b.Level, b.Excess, b.Remainder = b.Level+min(grown, room), b.Excess-max(0, grown-room), rem
 }
 
 // growth returns what rate yields in dt on top of the remainder rem, and the new remainder. It saturates.
@@ -176,7 +181,7 @@ func (b *Bucket) Refund(n int64) {
 
 // Full reports whether the bucket is equivalent to a new one.
 func (b *Bucket) Full() bool {
-	return !b.Configured || (b.Level >= b.Capacity || b.Rate == 0) && b.Backlog.Left(b) == 0 && b.AckBacklog.Left(b) == 0
+	return !b.Configured || (b.Level-b.Excess >= b.Capacity || b.Rate == 0) && b.Backlog.Left(b) == 0 && b.AckBacklog.Left(b) == 0
 }
 
 // UntilGrown returns the least time after which the bucket has grown by n more.
