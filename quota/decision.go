@@ -69,8 +69,8 @@ func (d *decision) run(from, to limitID) *wire.Error {
 			continue
 		}
 		result, headroom := specs[i].rule.check(d)
-		// Redis checks only what a request takes. The rest of its batch is checked here, against the usage that Redis returned.
-		if rest := d.ask.LaterMessages > 0 && (i == limitStorage || i == limitMonth); !rest || result != over {
+		// Redis does not check that a whole batch has room. That is checked here, against the usage that Redis returned.
+		if rest := i == limitStorage && d.mustFitStorage() || i == limitMonth && d.ask.LaterMessages > 0; !rest || result != over {
 			result = d.verdict.correct(i, result)
 		}
 		if result == untouched {

@@ -100,6 +100,17 @@ func TestGatewaysShareAnOverdraft(t *testing.T) {
 	}
 }
 
+func TestHugeBatchNeedsRoomInStorage(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+		c := clusterWith(limits(messageRate(10, 20), func(l *plans.Limits) { l.MaxRetainedBytes = new(int64(3000)) }))
+		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+			t.Fatal(err)
+		}
+		_ = refused(t, g, c, overdraft(1001), start, wire.StorageQuotaExceeded, plans.LimitStorage) // of three bytes each
+		admit(t, g, c, overdraft(1000), start)
+	})
+}
+
 func TestFirstPartNeedsRoomForItsWholeBatch(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(limits(func(l *plans.Limits) { l.MonthlyMessages, l.MaxRetainedBytes = new(int64(100)), new(int64(1000)) }))

@@ -277,10 +277,15 @@ func checkStorage(d *decision) (checkResult, float64) {
 	}
 	most := *d.acc.limits.MaxRetainedBytes
 	used := d.acc.storage.Total(d.acc.gateways) + d.ask.PayloadBytes
-	if d.acc.storage.Full(most, d.acc.gateways) || d.ask.LaterBytes > 0 && used+d.ask.LaterBytes > most {
+	if d.acc.storage.Full(most, d.acc.gateways) || d.mustFitStorage() && used+d.ask.LaterBytes > most {
 		return over, 0
 	}
 	return fits, left(most, used)
+}
+
+// mustFitStorage reports whether the storage quota needs room for the whole request. Smaller requests pass until it is full.
+func (d *decision) mustFitStorage() bool {
+	return d.ask.LaterBytes > 0 || d.excess(limitKeyMessages)+d.excess(limitMessages) > 0
 }
 
 func refuseStorage(d *decision) *wire.Error {
@@ -291,7 +296,7 @@ func refuseStorage(d *decision) *wire.Error {
 		e.Detail = "the plan stores nothing: its cap on retained bytes is zero"
 	case d.acc.storage.Blocked:
 		e.Detail += fmt.Sprintf("; pushes resume at %d", limit.ReleaseLevel(most))
-	case d.ask.LaterBytes > 0:
+	case d.mustFitStorage():
 		e.Detail += fmt.Sprintf("; the batch has %d", d.ask.PayloadBytes+d.ask.LaterBytes)
 	}
 	e.Detail += "; " + remedy(plans.LimitStorage, most)

@@ -101,12 +101,10 @@ func kafkaRates(k *kafkaCluster) {
 	k.create("t", 1)
 	k.c.override(k.T, `{"max_msgs_per_sec":10,"msgs_burst":20,"max_batch_items":5}`)
 	k.c.settle(k.T)
-	got, _ := k.produceRaw("t", time.Second, rawBatch(-1, -1, 611, "1"))
-	k.wantCode("more than half the burst and a minute of the rate", got[0].ErrorCode, kerr.MessageTooLarge)
-	got, _ = k.produceRaw("t", time.Minute, rawBatch(-1, -1, 20, "1"))
+	got, _ := k.produceRaw("t", time.Minute, rawBatch(-1, -1, 20, "1"))
 	k.wantCode("more than max_batch_items", got[0].ErrorCode, nil)
-	got, throttle := k.produceRaw("t", time.Minute, rawBatch(-1, -1, 610, "1")) // waits for half the burst
-	if k.wantCode("the largest batch", got[0].ErrorCode, nil); throttle == 0 {
+	got, throttle := k.produceRaw("t", time.Minute, rawBatch(-1, -1, 5000, "1")) // waits for half the burst
+	if k.wantCode("more than a minute of the rate", got[0].ErrorCode, nil); throttle == 0 {
 		k.Error("a batch that leaves a debt has no throttle time")
 	}
 	if r := k.c.call(k, "POST", "/api/v1/push", items("t", "", "a", 1)); r.status != 429 {
