@@ -40,6 +40,8 @@ type QueueOptions struct {
 	MaxLeases int  // of an unordered queue: live leases per partition and group; 0: no limit
 
 	RateLimit string // of an unordered queue: deliveries per partition and group, as CheckRateLimit describes; "": no limit
+
+	CleanupPolicy string // of a Kafka topic: "compact", "compact,delete", or "" for delete; only Kafka clients can set it
 }
 
 // DefaultOptions returns what an omitted option means to configure.
@@ -201,6 +203,7 @@ func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent Configure
 	out := stored
 	if mode != ConfigureMerge {
 		out = defaults
+		out.CleanupPolicy = stored.CleanupPolicy
 	}
 	for i := range options {
 		v, o := &r.set[i], &options[i]

@@ -357,5 +357,8 @@ func AppendOptions(dst []byte, o QueueOptions) []byte {
 			dst = strconv.AppendBool(dst, *options[i].flag(&o))
 		}
 	}
+	if o.CleanupPolicy != "" {
+		dst = AppendString(append(dst, `,"cleanupPolicy":`...), o.CleanupPolicy)
+	}
 	return append(dst, '}')
 }

@@ -17,7 +17,8 @@ import (
 // gateways and the database do work for each partition.
 const kafkaPartitionCount = `least(greatest(q.kafka_partitions, 1), 1024)`
 
-const kafkaTopicColumns = `SELECT q.uid, q.name, ` + kafkaPartitionCount + `, CASE WHEN q.retention_enabled THEN q.retention_seconds ELSE 0 END,
+const kafkaTopicColumns = `SELECT q.uid, q.name, ` + kafkaPartitionCount + `,
+CASE WHEN q.retention_enabled OR q.cleanup_policy = 'compact' THEN q.retention_seconds ELSE 0 END, coalesce(q.cleanup_policy, ''),
 q.kafka_partitions IS NOT NULL, (SELECT queen.current_epoch($1)) FROM queen.queues q WHERE q.tenant_id = $1`
 
 // Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey, log_segments_pkey.
@@ -68,7 +69,7 @@ func (s *Store) KafkaTopics(ctx context.Context, tenant uuid.UUID, names []strin
 	}
 	err = s.query(ctx, "list Kafka topics", sql, args, func(rows pgx.Rows) error {
 		var t kafkawire.Topic
-		err := rows.Scan(&t.ID, &t.Name, &t.Partitions, &t.RetentionSeconds, &t.Used, &t.Epoch)
+		err := rows.Scan(&t.ID, &t.Name, &t.Partitions, &t.RetentionSeconds, &t.CleanupPolicy, &t.Used, &t.Epoch)
 		topics = append(topics, t)
 		return err
 	})
@@ -138,16 +139,8 @@ func writeKafkaTopic(ctx context.Context, tx pgx.Tx, tenant uuid.UUID, c kafkawi
 	if err := tx.QueryRow(ctx, queueForUpdate, tenant, c.Queue).Scan(q.fields()...); err != nil {
 		return err
 	}
-	o := &q.Options
-	if c.RetentionSeconds != nil {
-		if o.RetentionSeconds = *c.RetentionSeconds; o.RetentionSeconds > 0 && !o.RetentionEnabled {
-			o.RetentionEnabled, o.CompletedRetentionSeconds = true, 0 // a rule that had no effect must not begin to delete
-		}
-	}
-	if c.RetentionSeconds != nil || count == 0 {
-		if err := caps.Unbounded.apply(q.Name, o); err != nil {
-			return err
-		}
+	if err := applyTopicChange(&q, c, count == 0, caps.Unbounded); err != nil {
+		return err
 	}
 	var b pgx.Batch
 	b.Queue(rewriteQueue, append([]any{q.ID}, q.fields()[5:]...)...)

@@ -17,7 +17,8 @@ const queueColumns = `q.id, q.uid, q.tenant_id, q.name, q.created_at, q.namespac
 q.retry_delay, q.priority, q.max_size, q.ttl, q.dead_letter_queue, q.dlq_after_max_retries, q.delayed_processing,
 q.window_buffer, q.retention_enabled, q.retention_seconds, q.completed_retention_seconds, q.max_wait_time_seconds,
 q.min_pop_wait_time, q.encryption_enabled, q.dedup_window_seconds, q.retention_sink_hold, q.retention_sink_hold_max_seconds,
-q.retry_backoff_ms, q.retry_backoff_max_ms, q.max_deliveries, q.unordered, q.max_batch, q.max_leases, q.rate_limit`
+q.retry_backoff_ms, q.retry_backoff_max_ms, q.max_deliveries, q.unordered, q.max_batch, q.max_leases, q.rate_limit,
+coalesce(q.cleanup_policy, '')`
 
 // fields are the destinations of queueColumns.
 func (q *Queue) fields() []any {
@@ -28,6 +29,7 @@ func (q *Queue) fields() []any {
 		&o.WindowBuffer, &o.RetentionEnabled, &o.RetentionSeconds, &o.CompletedRetentionSeconds, &o.MaxWaitTimeSeconds,
 		&o.MinPopWaitTime, &o.EncryptionEnabled, &o.DedupWindowSeconds, &o.RetentionSinkHold, &o.RetentionSinkHoldMaxSeconds,
 		&o.RetryBackoffMs, &o.RetryBackoffMaxMs, &o.MaxDeliveries, &o.Unordered, &o.MaxBatch, &o.MaxLeases, &o.RateLimit,
+		&o.CleanupPolicy,
 	}
 }
 
@@ -44,7 +46,7 @@ var rewriteQueue = statement(`UPDATE queen.queues SET
     retention_enabled = $14, retention_seconds = $15, completed_retention_seconds = $16, max_wait_time_seconds = $17,
     min_pop_wait_time = $18, encryption_enabled = $19, dedup_window_seconds = $20, retention_sink_hold = $21,
     retention_sink_hold_max_seconds = $22, retry_backoff_ms = $23, retry_backoff_max_ms = $24, max_deliveries = $25,
-    unordered = $26, max_batch = $27, max_leases = $28, rate_limit = $29
+    unordered = $26, max_batch = $27, max_leases = $28, rate_limit = $29, cleanup_policy = nullif($30, '')
 WHERE id = $1`)
 
 var (
@@ -79,7 +81,8 @@ var wakeWaitingGroups = statement(`SELECT queen.wake_waiting_groups($1)`)
 // Configure creates the queue with its Default partition, or rewrites its options, and returns the result. absent is
 // what a request without a mode means; a new queue starts from the defaults of configure in both modes. What comes out
 // without retention is the business of caps.Unbounded. Errors: wire.QuotaExceeded with Limit queues or retention,
-// wire.InvalidRequest for options that no queue can have, wire.Conflict if unordered cannot be changed; nothing changed then.
+// wire.InvalidRequest for options that no queue can have, wire.Conflict if unordered cannot be changed or a Kafka topic
+// must keep its messages; nothing changed then.
 //
 // Once it returns with EncryptionEnabled set, no plaintext is stored in the queue any more, whatever other brokers
 // believe: it waits for the pushes under way on each partition.
@@ -103,10 +106,10 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 			stored = wire.DefaultOptions()
 		}
 		q.Options = req.Apply(stored, wire.DefaultOptions(), absent)
-		if !req.NamesRetention() {
+		if !req.NamesRetention() && stored.CleanupPolicy == "" {
 			caps.applyDefaultRetention(&q.Options, &stored, created > 0)
 		}
-		if err := caps.Unbounded.apply(q.Name, &q.Options); err != nil {
+		if err := caps.limitRetention(q); err != nil {
 			return err
 		}
 		if err := checkRange(&q.Options); err != nil {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/cmd/queenctl/internal/manifest"
 	"github.com/queengate/queengate/internal/testkit/stack"
@@ -161,6 +163,26 @@ func TestApplyChangesARateLimitOnlyIfTheFileNamesIt(t *testing.T) {
 	c.part("queues: [{name: q, rateLimit: 10/second}]").prints("No changes", "apply", "-f", "-")
 	unlimited.prints(`rateLimit 10/s -> ""`, "apply", "-f", "-")
 	c.prints(`"rateLimit": ""`, "queues", "get", "q", "--json")
+}
+
+func TestApplyGivesACompactTopicNoRetention(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.part("queues: [{name: $}]").converges()
+	db, err := pgx.Connect(t.Context(), stack.Shared(t).Up.Credentials.PostgresDSN)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close(t.Context())
+	if _, err := db.Exec(t.Context(), "UPDATE queen.queues SET cleanup_policy = 'compact' WHERE name = $1", c.cluster); err != nil {
+		t.Fatal(err)
+	}
+	c.part("overrides: {default_completed_retention_seconds: 1h, max_retention_seconds: 1d}, unbounded_retention: ceiling, queues: [{name: $, leaseTime: 7}]").converges("--yes")
+	c.with(c.ok("export", "--cluster", c.cluster)).prints("No changes", "apply", "-f", "-")
+	c.prints("cleanupPolicy compact", "queues", "get", c.cluster)
+	for _, option := range []string{"retentionSeconds", "maxWaitTimeSeconds"} {
+		c.part("queues: [{name: $, "+option+": 1h}]").fails("cleanup.policy=compact", "apply", "-f", "-")
+	}
 }
 
 func TestApplyFindsBlockedOptionsFirst(t *testing.T) {

@@ -82,6 +82,9 @@ func describeOptions(o wire.QueueOptions) (map[string]any, []row) {
 		name := acronyms.Replace(field.Name)
 		options[strings.ToLower(name[:1])+name[1:]] = value.Interface()
 	}
+	if o.CleanupPolicy == "" { // as in the API
+		delete(options, "cleanupPolicy")
+	}
 	rows := []row{{"OPTION", "VALUE"}}
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		rows = append(rows, row{name, options[name]})

@@ -52,6 +52,16 @@ var (
 	GroupTopics     = route("group-topics")      // a group's name; responds with the topics in which it has offsets
 )
 
+// WithPolicy has the routes that replace CreateTopic and AlterTopic if a change sets Compact or CompactDelete. A broker of 0.8.0
+// would ignore that field, and lacks these routes.
+var WithPolicy = map[*wire.Route]*wire.Route{CreateTopic: route("create-topic-with-policy"), AlterTopic: route("alter-topic-with-policy")}
+
+// The values of cleanup.policy as they are stored. The default, delete, is stored as "".
+const (
+	Compact       = "compact"
+	CompactDelete = "compact,delete"
+)
+
 func route(name string) *wire.Route { return wire.KafkaRoute("/kafka/v1/" + name) }
 
 const (
@@ -70,16 +80,18 @@ type Topic struct {
 	Name             string    `json:"name"`
 	Partitions       int32     `json:"partitions"`
 	RetentionSeconds int       `json:"retentionSeconds"` // 0: unlimited
-	Epoch            int32     `json:"epoch"`            // of its cluster; 0: unknown
-	Used             bool      `json:"-"`                // a Kafka client has created it, written to it or committed on it
+	CleanupPolicy    string    `json:"cleanupPolicy,omitempty"`
+	Epoch            int32     `json:"epoch"` // of its cluster; 0: unknown
+	Used             bool      `json:"-"`     // a Kafka client has created it, written to it or committed on it
 }
 
 // TopicChange creates or alters a topic.
 type TopicChange struct {
-	Queue            string `json:"queue"`
-	Partitions       int32  `json:"partitions,omitempty"`       // 0: unchanged
-	RetentionSeconds *int   `json:"retentionSeconds,omitempty"` // nil: unchanged; 0: unlimited
-	ValidateOnly     bool   `json:"validateOnly,omitempty"`
+	Queue            string  `json:"queue"`
+	Partitions       int32   `json:"partitions,omitempty"`       // 0: unchanged
+	RetentionSeconds *int    `json:"retentionSeconds,omitempty"` // nil: unchanged; 0: unlimited
+	CleanupPolicy    *string `json:"cleanupPolicy,omitempty"`    // nil: unchanged
+	ValidateOnly     bool    `json:"validateOnly,omitempty"`
 }
 
 // Deletion names a group, or its offsets in some partitions of a topic.

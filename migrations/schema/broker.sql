@@ -623,10 +623,13 @@ CREATE TABLE queen.queues (
     max_leases integer NOT NULL DEFAULT 0,
     default_deleted_at timestamp with time zone,
     rate_limit text NOT NULL DEFAULT ''::text,
+    cleanup_policy text,
     UNIQUE (tenant_id, name),
     UNIQUE (uid),
     PRIMARY KEY (id),
     FOREIGN KEY (tenant_id) REFERENCES queen.tenants(tenant_id),
+    CHECK (cleanup_policy = ANY (ARRAY['compact'::text, 'compact,delete'::text])),
+    CHECK (cleanup_policy <> 'compact'::text OR max_wait_time_seconds = 0 AND NOT (retention_enabled AND GREATEST(retention_seconds, completed_retention_seconds) > 0)),
     CHECK (rate_limit ~ '^([1-9][0-9]{0,5}/(([1-9][0-9]{0,4})?[smhd]|([1-9][0-9]{0,7})?ms))?$'::text)
 );
 CREATE INDEX queues_retained ON queen.queues USING btree (id) WHERE (retention_enabled OR (max_wait_time_seconds > 0));

@@ -14,11 +14,10 @@ var kafkaDifferences = map[string][]string{
 	"Any queue name":                  {`CreateTopics validation: Topics\[with space\].*`},
 	"automatic creation is immediate": {`Metadata automatic creation: Topics\[automatic\].(ErrorCode is NONE|TopicID is set|Partitions\[0\] is present), .*`},
 	"Replication factor":              {`CreateTopics validation: Topics\[replicas\].*`},
-	"Compaction":                      {`CreateTopics validation: Topics\[compacted\].*`},
-	"Default retention":               {`CreateTopics validation: Topics\[defaults\].Configs\[retention.ms\].Value is "-1", not "604800000"`},
+	"Default retention":               {`CreateTopics validation: Topics\[(defaults|compacted)\].Configs\[retention.ms\].Value is "-1", not "604800000"`},
 	"max.message.bytes":               {`.*Configs\[max.message.bytes\].Value is "16777216", not "1048588"`},
 	"Described settings": {
-		`(CreateTopics|DescribeConfigs) \w+: \w+\[(t|defaults)\].Configs\[[a-z0-9.]+\]( is absent, not present|.ReadOnly is true, not false)`,
+		`(CreateTopics|DescribeConfigs) \w+: \w+\[(t|defaults|compacted)\].Configs\[[a-z0-9.]+\]( is absent, not present|.ReadOnly is true, not false)`,
 		`.*Configs\[min.insync.replicas\].Source is (5|DEFAULT_CONFIG), not (3|DYNAMIC_DEFAULT_BROKER_CONFIG)`,
 	},
 

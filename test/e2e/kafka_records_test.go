@@ -154,7 +154,7 @@ func kafkaOffsets(k *kafkaCluster) {
 func kafkaTopicAdministration(k *kafkaCluster) {
 	k.wantCode("create", k.tryCreate(k.client, "t", 2, "retention.ms", "90500", "cleanup.policy", "delete"), nil)
 	k.wantCode("create again", k.tryCreate(k.client, "t", 2), kerr.TopicAlreadyExists)
-	k.wantCode("compaction", k.tryCreate(k.client, "c", 1, "cleanup.policy", "compact"), kerr.InvalidConfig)
+	k.wantCode("a limit on the size", k.tryCreate(k.client, "c", 1, "retention.bytes", "1000"), kerr.InvalidConfig)
 	k.wantCode("too many partitions", k.tryCreate(k.client, "c", 1025), kerr.InvalidPartitions)
 	validated := kafkaRequest[*kmsg.CreateTopicsResponse](k, k.client, &kmsg.CreateTopicsRequest{
 		ValidateOnly: true, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "dry", NumPartitions: -1}},

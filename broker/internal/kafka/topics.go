@@ -119,7 +119,8 @@ func validOnly(names []string, valid func(string) bool) []string {
 func (api *API) changeTopic(x *httpapi.Exchange, c kafkawire.TopicChange) error {
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	if err := api.DB.ChangeKafkaTopic(ctx, x.Caller.Tenant, c, x.Route != kafkawire.AlterTopic, x.Caller.Caps); err != nil {
+	create := x.Route != kafkawire.AlterTopic && x.Route != kafkawire.WithPolicy[kafkawire.AlterTopic]
+	if err := api.DB.ChangeKafkaTopic(ctx, x.Caller.Tenant, c, create, x.Caller.Caps); err != nil {
 		return err
 	}
 	api.OnConfigured(x.Caller.Tenant, c.Queue)

@@ -1,5 +1,6 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { expect, test } from './support/fixtures';
+import { sql } from './support/server';
 
 test('a Kafka group shows its members and its lag, and a record its key', async ({ server, tenant, ui }) => {
   const settings = ['security.protocol=SASL_PLAINTEXT', 'sasl.mechanism=PLAIN', 'sasl.username=any'];
@@ -29,4 +30,11 @@ test('a Kafka group shows its members and its lag, and a record its key', async 
   const { messages } = await tenant.api<{ messages: [{ partitionId: string }] }>('GET', '/messages?queue=orders');
   await ui.open('messages/detail', { partition: messages[0].partitionId, offset: '0' });
   await expect(ui.main).toContainText('"key": "ada"');
+});
+
+test('a topic with cleanup.policy=compact says that it keeps old values', async ({ server, tenant, ui }) => {
+  await tenant.push('changelog', 1);
+  sql(server, "UPDATE queen.queues SET cleanup_policy = 'compact' WHERE name = 'changelog'");
+  await ui.open('queues/detail', { queue: 'changelog' });
+  await expect(ui.main).toContainText('Old values of a key are not removed, and count as storage');
 });

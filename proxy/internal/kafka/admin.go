@@ -30,7 +30,13 @@ func (c *conn) changeTopic(route *wire.Route, change kafkawire.TopicChange, conf
 	if route == kafkawire.CreateTopic && !change.ValidateOnly {
 		call.Cost.Pairs = []quota.Pair{{Queue: change.Queue}}
 	}
+	if change.CleanupPolicy != nil && *change.CleanupPolicy != "" {
+		call.Route = kafkawire.WithPolicy[route]
+	}
 	r := c.doJSON(call, change, result)
+	if r != nil && r.Code == wire.NoSuchRoute {
+		return kerr.InvalidConfig.Code, new("cleanup.policy=compact needs brokers of 0.9.0 or newer; try again after the operator has upgraded them")
+	}
 	return r.adminError(conflict), r.message()
 }
 
@@ -70,12 +76,18 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 		if change.Partitions < 1 || change.Partitions > kafkawire.MaxPartitions {
 			out.ErrorCode, out.ErrorMessage = kerr.InvalidPartitions.Code, &invalidPartitions
 		}
+		var created kafkawire.Topic
 		for _, config := range t.Configs {
 			if err := c.applyConfig(&change, config.Name, config.Value); err != nil {
 				out.ErrorCode, out.ErrorMessage = kerr.InvalidConfig.Code, new(err.Error())
 			}
 		}
-		var created kafkawire.Topic
+		if change.CleanupPolicy != nil {
+			created.CleanupPolicy = *change.CleanupPolicy
+		}
+		if created.CleanupPolicy != "" && slices.ContainsFunc(t.Configs, func(s kmsg.CreateTopicsRequestTopicConfig) bool { return promisesRemoval(s.Name, s.Value) }) {
+			out.ErrorCode, out.ErrorMessage = kerr.InvalidConfig.Code, new(noRemoval)
+		}
 		if change.RetentionSeconds != nil {
 			created.RetentionSeconds = *change.RetentionSeconds
 		}

@@ -372,7 +372,8 @@ func TestTopicSettings(t *testing.T) {
 		"segment.bytes=1073741824": true, "unclean.leader.election.enable=false": true, "compression.type=lz4": true,
 		"max.message.bytes=1048588": true, "max.message.bytes=2097152": false, "max.message.bytes=large": false,
 		"retention.ms=9223372036854775807": true, "retention.ms=-2": false,
-		"cleanup.policy=compact": false, "retention.bytes=1024": false, "message.timestamp.type=LogAppendTime": false, "segment.byte=1": false,
+		"cleanup.policy=compact": true, "cleanup.policy=delete, compact": true, "cleanup.policy=compacted": false, "cleanup.policy=": false,
+		"retention.bytes=1024": false, "message.timestamp.type=LogAppendTime": false, "segment.byte=1": false,
 	} {
 		var change kafkawire.TopicChange
 		name, value, _ := strings.Cut(setting, "=")

@@ -173,7 +173,7 @@ func (x *exporter) queues(queues map[string]wire.QueueOptions, t terms) (objects
 			delete(v, "maxLeases")
 			delete(v, "rateLimit")
 		}
-		defaults := queueValues(queueDefaults(name, o.Unordered, t))
+		defaults := queueValues(queueDefaults(name, o.Unordered, o.CleanupPolicy, t))
 		if impliesRetention(x.values(maps.Clone(v), defaults)) {
 			defaults["retentionEnabled"] = true
 		}

@@ -138,8 +138,8 @@ func queueValues(options wire.QueueOptions) values {
 const pushedLeaseTime = 60
 
 // queueDefaults returns the options of a queue that a push creates under these terms, as the routine queen.provision does.
-// The plan's retention ceiling is no default if the plan refuses such a push.
-func queueDefaults(name string, unordered bool, t terms) wire.QueueOptions {
+// The plan's retention ceiling is no default if the plan refuses such a push. A Kafka topic's cleanup policy overrides the plan.
+func queueDefaults(name string, unordered bool, cleanupPolicy string, t terms) wire.QueueOptions {
 	o := wire.DefaultOptions()
 	o.LeaseTime = pushedLeaseTime
 	if parts := strings.Split(name, "."); len(parts) > 1 {
@@ -149,10 +149,12 @@ func queueDefaults(name string, unordered bool, t terms) wire.QueueOptions {
 		o.MaxBatch = 1
 	}
 	most := min(*cmp.Or(t.limit("max_retention_seconds", "retention"), new(math.Inf(1))), math.MaxInt32)
-	if t.unbounded == "ceiling" && t.limit("max_retention_seconds", "retention") != nil {
+	if t.unbounded == "ceiling" && cleanupPolicy != "compact" && t.limit("max_retention_seconds", "retention") != nil {
 		o.RetentionSeconds = int(most)
 	}
-	o.CompletedRetentionSeconds = int(min(*cmp.Or(t.limits[limittext.DefaultRetention], new(0.0)), most))
+	if cleanupPolicy == "" {
+		o.CompletedRetentionSeconds = int(min(*cmp.Or(t.limits[limittext.DefaultRetention], new(0.0)), most))
+	}
 	o.RetentionEnabled = o.RetentionSeconds > 0 || o.CompletedRetentionSeconds > 0
 	return o
 }

@@ -90,7 +90,7 @@ func (d *differ) compareQueue(e *entry, before wire.QueueOptions, current values
 		e.values["retentionEnabled"] = true
 	}
 	unordered := before.Unordered || e.values["unordered"] == true
-	defaults, base := queueDefaults(e.name, unordered, t), before
+	defaults, base := queueDefaults(e.name, unordered, before.CleanupPolicy, t), before
 	if current == nil && !e.exact { // /configure applies the plan's retention by itself
 		base = defaults
 		base.LeaseTime, base.Namespace, base.Task = before.LeaseTime, "", ""
@@ -113,6 +113,8 @@ func (d *differ) predictOptions(e *entry, before wire.QueueOptions, changed valu
 		return o, e.errorf("rateLimit", "needs unordered: true")
 	case o.Unordered && o.MinPopWaitTime > 0:
 		return o, e.errorf("minPopWaitTime", "does not work on an unordered queue; use windowBuffer")
+	case o.CleanupPolicy == "compact" && (o.MaxWaitTimeSeconds > 0 || o.RetentionEnabled && max(o.RetentionSeconds, o.CompletedRetentionSeconds) > 0):
+		return o, e.errorf("", "is a Kafka topic with cleanup.policy=compact, so it cannot have a retention or maxWaitTimeSeconds")
 	}
 	if err := checkUnadjusted(e, o, "the option's range"); err != nil {
 		return o, err
@@ -147,7 +149,7 @@ func (t terms) limitRetention(request *wire.ConfigureRequest, o wire.QueueOption
 	switch ceiling := parse.FormatSeconds(int64(*most)); {
 	case float64(request.Retention()) > *most:
 		return o, "", fmt.Errorf("a retention or deduplication window of %s exceeds the plan's %s", parse.FormatSeconds(request.Retention()), ceiling)
-	case o.RetentionEnabled && o.RetentionSeconds > 0, *most == 0: // a limit of 0 is no ceiling
+	case o.RetentionEnabled && o.RetentionSeconds > 0, o.CleanupPolicy == "compact", *most == 0: // a limit of 0 is no ceiling
 	case t.unbounded == "refuse":
 		return o, "retentionSeconds", fmt.Errorf("the plan requires one, of at most %s", ceiling)
 	case t.unbounded == "ceiling":

@@ -23,8 +23,8 @@ def error_code(action):
 
 admin = AdminClient(login)
 admin.create_topics([NewTopic("t", 3, 1, config={"retention.ms": "3600000"})])["t"].result()
-compacted = admin.create_topics([NewTopic("c", 1, 1, config={"cleanup.policy": "compact"})])["c"]
-assert error_code(compacted.result) == KafkaError.INVALID_CONFIG
+limited = admin.create_topics([NewTopic("c", 1, 1, config={"retention.bytes": "1000"})])["c"]
+assert error_code(limited.result) == KafkaError.INVALID_CONFIG
 (described,) = admin.describe_configs([ConfigResource("topic", "t")]).values()
 assert described.result()["retention.ms"].value == "3600000"
 

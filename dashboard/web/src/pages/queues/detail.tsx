@@ -44,6 +44,16 @@ function Expired({ queue }: { queue: string }) {
   ) : null;
 }
 
+function CleanupPolicy({ of: { options } }: { of: QueueDetail }) {
+  return options.cleanupPolicy ? (
+    <Notice>
+      This Kafka topic has <code>cleanup.policy={options.cleanupPolicy}</code>. Old values of a key are not removed, and
+      count as storage.{' '}
+      {options.cleanupPolicy === 'compact' ? 'It cannot have a retention.' : 'Only its retention deletes them.'}
+    </Notice>
+  ) : null;
+}
+
 export function Queue() {
   // Released links to the charts and partitions name no tab.
   const { queue = '', minutes, sort, offset, tab = (minutes ?? sort ?? offset) ? 'activity' : 'jobs' } = useParams();
@@ -77,6 +87,7 @@ export function Queue() {
               link={(params) => href('queues/detail', { queue, ...params })}
             />
             <Expired queue={queue} />
+            <CleanupPolicy of={detail} />
             {tab === 'jobs' ? (
               <QueueJobs of={detail} />
             ) : tab === 'options' ? (
