@@ -160,6 +160,12 @@ bin/celery-source/.unpacked: $(CELERY_SUITE)/source.txt
 	tar -xzf $(@D)/celery-*.tar.gz -C $(@D) --strip-components 1 --no-same-owner
 	@touch $@
 
+bin/kafka-tools/.packages: $(wildcard test/clients/kafka-tools/*)
+	@scripts/need.sh java rsyslog
+	mvn --batch-mode --quiet -f test/clients/kafka-tools dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$(@D)"
+	javac -proc:none -cp "$(@D)/*" -d $(@D) test/clients/kafka-tools/*.java
+	@touch $@
+
 bin/kafka-clients/.packages: $(wildcard test/clients/kafka/*)
 	@scripts/need.sh java python
 	rm -rf $(@D)
@@ -222,14 +228,14 @@ test/system-browser: browser-setup
 
 test/long: test/long-go test/long-browser ## outages, failovers, load, simulations, and the slow SDK and browser tests
 
-test/long-go: test-setup
+test/long-go: test-setup bin/kafka-tools/.packages
 	@scripts/need.sh postfix
 	$(GOTEST) long -p 2 -parallel 3 $(ARGS)
 
 test/long-browser: browser-setup
 	$(NPM) test -- --grep @long
 
-test/long-race: test-setup ## the long Go tests with the race detector
+test/long-race: test-setup bin/kafka-tools/.packages ## the long Go tests with the race detector
 	@scripts/need.sh postfix
 	$(GOTEST) long -race -p 1 -parallel 3 $(ARGS)
 
@@ -258,13 +264,13 @@ test/celery: bin/celery-suite/.packages bin/celery-source/.unpacked ## Celery's 
 	@scripts/need.sh postgres redis
 	$(GOTEST) celery -count 1 -parallel 2 $(ARGS)
 
-test/clients: test-setup test/queen ## only Queen's SDK, our SDKs inside frameworks, Kafka's clients and the comparison with Apache Kafka
-	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaClientRetries|KafkaOracle)$$' $(ARGS)
+test/clients: test-setup bin/kafka-tools/.packages test/queen ## only Queen's SDK, our SDKs inside frameworks, Kafka's clients and tools, and the comparison with Apache Kafka
+	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaClientRetries|KafkaOracle|KafkaTools)$$' $(ARGS)
 
 test/browser: browser-setup ## only the dashboard in Chromium; ARGS passes flags to Playwright
 	$(NPM) test -- $(ARGS)
 
-test/e2e: test-setup ## only the end-to-end tests of all groups, with the race detector
+test/e2e: test-setup bin/kafka-tools/.packages ## only the end-to-end tests of all groups, with the race detector
 	for group in default system long; do PACKAGES=./test/e2e $(GOTEST) $$group -race $(ARGS) || exit; done
 
 test/deploy: dist ## the manual's commands on Debian under systemd-nspawn, and the chart with Helm; needs root and micromamba

@@ -36,6 +36,7 @@ has() {
 	patroni) command -v patroni >/dev/null && command -v etcd >/dev/null && /usr/bin/python3 -c 'import etcd' 2>/dev/null ;;
 	kafka) command -v kcat >/dev/null && /usr/bin/python3 -c 'import confluent_kafka' 2>/dev/null ;; # librdkafka's clients
 	java) command -v javac >/dev/null && command -v mvn >/dev/null ;; # Kafka's official client
+	rsyslog) compgen -G "/usr/lib/*/rsyslog/omkafka.so" >/dev/null ;;
 	systemd) command -v systemd-analyze >/dev/null ;; # checks the units
 	promtool) command -v promtool >/dev/null ;; # evaluates the alert rules
 	nspawn) for p in systemd-nspawn debootstrap apt-ftparchive ip; do command -v $p >/dev/null || return 1; done ;; # make test/deploy
@@ -62,6 +63,7 @@ packages() {
 	patroni) echo "patroni etcd-server python3-etcd" ;;
 	kafka) echo "kcat python3-confluent-kafka" ;;
 	java) echo "default-jdk-headless maven" ;;
+	rsyslog) echo "rsyslog-kafka" ;;
 	promtool) echo "prometheus" ;;
 	nspawn) echo "systemd-container debootstrap apt-utils iproute2" ;;
 	podman) echo "podman runc catatonit busybox-static iptables netavark aardvark-dns" ;;
