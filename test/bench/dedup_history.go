@@ -26,7 +26,8 @@ func (w *world) historyCases(g *group) {
 			kase{small, "first push after a restart, with 2 million " + ids + " ids in the window", w.firstPush(ids, 2e6)},
 			kase{large, "the same with 20 million", w.firstPush(ids, 20e6)})
 		g.comparisons = append(g.comparisons, comparison{
-			"buffers of the first push, 20 / 2 million " + ids + " ids", []string{large, small},
+			"buffers of the first push, 20 / 2 million " + ids + " ids",
+			[]string{large, small},
 			func(s []sample) float64 { return s[0].figures[0].value / s[1].figures[0].value }, 2, 2,
 		})
 	}
@@ -36,7 +37,8 @@ func (w *world) historyCases(g *group) {
 			kase{empty, fmt.Sprintf("%d own ids a second in pushes of %d, empty window", pacedRate, batch), w.pacedOwnIDs(batch, 0)},
 			kase{full, "the same with a window of ten times the cache", w.pacedOwnIDs(batch, 2e6)})
 		g.comparisons = append(g.comparisons, comparison{
-			fmt.Sprintf("CPU time per own id, full window / empty, pushes of %d", batch), []string{full, empty},
+			fmt.Sprintf("CPU time per own id, full window / empty, pushes of %d", batch),
+			[]string{full, empty},
 			func(s []sample) float64 { return float64(s[0].ours+s[0].postgres) / float64(s[1].ours+s[1].postgres) }, 2, 2,
 		})
 	}
