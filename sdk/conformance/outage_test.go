@@ -128,12 +128,13 @@ func batchTakenOver(s *session) {
 // outagePausesBatch fails only renewals, because an accepted ack does not extend a lease.
 func outagePausesBatch(options fields) func(*session) {
 	return func(s *session) {
-		const lease = 3 * time.Second
+		const lease = 6 * time.Second
 		do[any](s, "configure", fields{"options": options})
 		s.seed("Default", numbered(3)...)
-		s.inject("/lease", always, unavailable("none"))
 		c := s.consumeWithLocalLease(lease, 1)
-		c.finishAfterExpiry(c.expect("m0", 1), lease)
+		d := c.expect("m0", 1) // after a stall, it needs a renewal to start
+		s.inject("/lease", always, unavailable("none"))
+		c.finishAfterExpiry(d, lease)
 		s.inject("/lease", 0, nil)
 		c.expect("m1", 1).complete()
 		c.expect("m2", 1).complete()
@@ -142,11 +143,12 @@ func outagePausesBatch(options fields) func(*session) {
 }
 
 func shutdownWithPausedBatch(s *session) {
-	const lease = 3 * time.Second
+	const lease = 6 * time.Second
 	s.seed("Default", "a", "b")
-	s.inject("/lease", always, unavailable("none"))
 	c := s.consumeWithLocalLease(lease, 1)
-	c.finishAfterExpiry(c.expect("a", 1), lease)
+	d := c.expect("a", 1) // after a stall, it needs a renewal to start
+	s.inject("/lease", always, unavailable("none"))
+	c.finishAfterExpiry(d, lease)
 	c.stop()
 	equal(s, "the released messages", s.popIDs(), []string{"b"})
 }
