@@ -111,6 +111,12 @@ func (c *Client) retryLeft(k *call, e *Error) time.Duration {
 	return c.leftAfterReports(true)
 }
 
+// isLateAck reports whether k is an ack that begins after its lease deadline, not counting reports that no gateway runs. Such an
+// ack has no retry budget once the consumer stops, because it would delay the shutdown.
+func (c *Client) isLateAck(k *call) bool {
+	return k.leaseSlot && c.lease.polling != nil && c.leftAfterReports(false) <= 0
+}
+
 // pauseAfter returns the pause after e, the nth failure in a row.
 func (c *Client) pauseAfter(n int, e *Error) time.Duration {
 	pause := max(c.retry.pause(n), spread(e.RetryAfter))

@@ -78,7 +78,7 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 		return nil, e
 	}
 	defer done()
-	unsure := false
+	unsure, lateAck := false, c.isLateAck(k)
 	var faults, refusals streak
 	for attempts := 1; ; attempts++ {
 		r, at, e := c.attemptInSlot(ctx, k, body, unsure)
@@ -118,7 +118,8 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			other := c.endpoints.failed(at)
 			faults.add()
 			_, untrusted := errors.AsType[*tls.CertificateVerificationError](e) // waiting does not fix that
-			if unsure && !k.mayRepeat() || c.retry.givesUp(faults, k.method == http.MethodGet || untrusted) && c.retryLeft(k, e) <= 0 {
+			spent := c.retry.givesUp(faults, k.method == http.MethodGet || untrusted) || lateAck && c.lease.polling.Err() != nil
+			if unsure && !k.mayRepeat() || spent && c.retryLeft(k, e) <= 0 {
 				return nil, e
 			}
 			if other {

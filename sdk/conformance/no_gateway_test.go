@@ -79,3 +79,17 @@ func shutdownWithoutGateway(s *session) {
 	s.awaitRequestAfter("/ack", lease)
 	c.stop()
 }
+
+// shutdownAfterExpiry requires that an ack which began after the end of its lease does not spend the retry budget in a shutdown.
+func shutdownAfterExpiry(s *session) {
+	const lease = 6 * time.Second
+	s.seedUnordered(1)
+	s.client["retryMs"] = hour
+	c := s.consume(fields{"leaseMs": lease.Milliseconds(), "stopTimeoutMs": hour})
+	d := c.next()
+	s.inject("", always, closeConnection)
+	s.awaitRequestAfter("/lease", lease)
+	d.complete()
+	s.awaitRequests("/ack", 3)
+	c.stop()
+}

@@ -149,6 +149,7 @@ var scenarios = []scenario{
 	{"no gateway: ordered batch", orderedBatchWithoutGateway, slow},
 	{"no gateway: silence", silentGateway, slow},
 	{"no gateway: shutdown", shutdownWithoutGateway, slow},
+	{"no gateway: shutdown after the lease", shutdownAfterExpiry, slow},
 
 	{"delayed: every way to push", delayedPushes, everyRuntime},
 	{"delayed: jobs and timers for one time keep their order", oneTimeKeepsOrder, 0},

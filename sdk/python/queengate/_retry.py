@@ -70,6 +70,7 @@ class Retry:
         self.unsure = False
         self.lease = lease
         self._budget = budget
+        self._late = bool(lease and now() >= lease.outages.deadline(lease.length, lease.expiry, False))
         self._notify = notify
         self._retried = retried
         self._failing_since: float | None = None
@@ -88,7 +89,7 @@ class Retry:
             end = self._limited_since + max(self._budget, RATE_LIMIT_SECONDS)
         elif repeatable or not self.unsure:
             self._failing_since = self._failing_since or now()
-            end = self._failing_since + self._budget
+            end = self._failing_since + (0 if self._delays_shutdown() else self._budget)
         else:
             return False
         if self.lease and self._retried is TRANSIENT:
@@ -108,6 +109,10 @@ class Retry:
             pause = self._backoff * random.uniform(0.5, 1)
             self._backoff = min(2 * self._backoff, 2)
         await sleep(min(pause, at_most, self._longest_pause(error)))
+
+    def _delays_shutdown(self) -> bool:
+        """Whether this is a stopping consumer's ack that began after its lease deadline, not counting gateway reports."""
+        return bool(self._late and self.lease and self.lease.limited and self.lease.limited())
 
     def _longest_pause(self, error: QueengateError | None) -> float:
         return self.lease.length / 3 if self.lease and not isinstance(error, RateLimitError) else math.inf

@@ -199,7 +199,9 @@ export class Lease {
       if (patient && !error.status) return confirmedAt + policy.leaseMs + MAX_OUTAGE_MS;
       return transport.leaseDeadline(confirmedAt, policy.leaseMs, commit ? this.unordered : patient);
     };
-    return new Retry(transport.retryMs, unsure, { ...policy, deadline });
+    const lateAck = !commit && now() >= transport.leaseDeadline(confirmedAt, policy.leaseMs);
+    const withoutBudget = () => lateAck && policy.shutdown.hasBegun();
+    return new Retry(transport.retryMs, unsure, { ...policy, deadline, withoutBudget });
   }
 
   #inTurn<T>(request: () => Promise<T>): Promise<T> {

@@ -34,6 +34,8 @@ export function retryAfterMs(headers: ResponseHeaders): number | undefined {
 interface RetryLease {
   leaseMs: number;
   deadline(error: QueengateError): number;
+  /** Whether the deadline alone decides, without the budget for failures. */
+  withoutBudget(): boolean;
   onRetry(error: unknown): void;
 }
 
@@ -63,7 +65,7 @@ export class Retry {
     if (limited) this.#failingSince = undefined;
     const spent = limited
       ? time - (this.#limitedSince ??= time) >= MAX_RATE_LIMIT_WAIT_MS
-      : time - (this.#failingSince ??= time) >= this.budgetMs;
+      : time - (this.#failingSince ??= time) >= this.budgetMs || lease?.withoutBudget();
     if (spent && (!lease || time >= lease.deadline(error))) return undefined;
     lease?.onRetry(error);
     return pauseAfter(error, ++this.#attempts, lease?.leaseMs);
