@@ -290,7 +290,7 @@ func TestOpenAPIDescribesTheOptionsOfAQueue(t *testing.T) {
 			t.Errorf("%s is not described", options[i].name)
 		}
 	}
-	if len(described) != len(options) {
-		t.Errorf("%d options are described, there are %d", len(described), len(options))
+	if _, ok := described["cleanupPolicy"]; !ok || len(described) != len(options)+1 { // only responses have that one
+		t.Errorf("%d options are described, want cleanupPolicy and %d others", len(described), len(options))
 	}
 }
