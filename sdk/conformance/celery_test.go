@@ -30,7 +30,7 @@ func TestCeleryWrites(t *testing.T) {
 func TestCeleryGroups(t *testing.T) {
 	t.Parallel()
 	server := newServer(t)
-	app := newCeleryApp(t, server, server.newKey(t, fields{"max_payload_bytes": 20_000}))
+	app := newCeleryApp(t, server, server.newKey(t, fields{"max_payload_bytes": 20_000, "max_msgs_per_sec": 1000, "msgs_burst": 100}))
 	app.allowFaults()
 	app.unittest("groups")
 }

@@ -43,6 +43,7 @@ class Groups(Scenario):
             chord(self.tasks(range(60, 120)), note.s())()
         self.assertEqual(self.stored(), list(range(120)))
         self.assertLessEqual(len(self.pushes()), 30)
+        self.assertLessEqual(max(map(len, self.pushes()[1:])), 10, "a tenth of the burst, which the first response names")
 
     def test_repeated_request_stores_each_task_once(self):
         for n, kind in enumerate(["lost", "late", "429"]):

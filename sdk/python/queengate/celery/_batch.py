@@ -13,7 +13,8 @@ from .._push import EncodedItem, Pusher, encode_item, require_stored
 from ._client import Client, operational_errors
 from ._envelope import Envelope
 
-_MAX_WAITING = 50  # also the size of a request: half the smallest burst of a built-in plan
+_MAX_WAITING = 50
+_MIN_REQUEST = 5  # tasks, if so many are waiting
 
 
 class PublishBatch:
@@ -65,7 +66,10 @@ class PublishBatch:
 
     async def _send(self) -> None:
         while self._waiting:
-            require_stored(await self._pusher.push([self._waiting.popleft() for _ in range(len(self._waiting))]))
+            # While the plan's rate is used up, other senders wait behind a whole request.
+            burst = self._client.transport.message_burst
+            size = min(len(self._waiting), max(burst // 10, _MIN_REQUEST) if burst else _MAX_WAITING)
+            require_stored(await self._pusher.push([self._waiting.popleft() for _ in range(size)]))
         self._sender = None
 
 
