@@ -300,7 +300,7 @@ func decode050(c *Call, data []byte) (r Reply) {
 		r.Month = QuotaReply{Over: over(monthBit), Known: n[14] == 1, Taken: n[15], OwnUsage: n[16], Granted: n[17]}
 	}
 	for b := range slices.Chunk(n[18:], 8) {
-		r.Rates = append(r.Rates, RateReply{over(firstRateBit << len(r.Rates)), b[0], b[1], b[4], b[2], b[3], b[5], b[6], b[7]})
+		r.Rates = append(r.Rates, RateReply{over(firstRateBit << len(r.Rates)), b[0], 0, b[1], b[4], b[2], b[3], b[5], b[6], b[7]})
 	}
 	return r
 }
