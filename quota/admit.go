@@ -47,7 +47,9 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
 	adm, report, err := g.backend.admit(c, *a, now)
 	if err != nil {
-		g.completeRefusal(c, a, false, &report, err, now)
+		if instalment := g.completeRefusal(c, a, false, &report, err, now); instalment != nil {
+			report, err = g.repay(c, instalment, report, err, now)
+		}
 	}
 	return adm, report, err
 }

@@ -146,8 +146,8 @@ func (d *decision) commit(a *Admission) {
 			b.Take(n)
 		}
 		if b != nil {
-			a.excess[i] = d.excess(i)
-			b.Excess += a.excess[i]
+			a.excess[i] = d.excessChange(i)
+			b.Excess = max(0, b.Excess+a.excess[i])
 		}
 	}
 	a.undelivered = d.shadowed[limitDelivery]

@@ -173,7 +173,7 @@ type Ask struct {
 	// What a batch has beyond that delays only the next batch of such a size.
 	Overdraft bool
 	// LaterMessages and LaterBytes are the rest of a batch of which this is a part. The request passes only if the monthly and
-	// storage quotas have room for them too, but it takes nothing for them.
+	// storage quotas have room for them too, but it takes nothing for them. Gateways no longer set these or Prepaid.
 	LaterMessages int
 	LaterBytes    int64
 	// Prepaid is how many of Messages earlier requests have taken from the message rates. It must be less than Messages.
@@ -191,6 +191,8 @@ type Ask struct {
 	Fingerprint uint64
 	DelayUntil  time.Time // until when the request may wait for a rate; see Report.Delay
 	Delay       *Delay    // from the last Report, when a delayed request asks again
+
+	repays limitID // if not zero, the request only moves Messages from this rate's excess to its level; see Gate.repay
 }
 
 // durable reports whether the request stores messages that count against storage and the month.
@@ -201,6 +203,9 @@ func (a *Ask) retains() bool { return a.durable() || a.PayloadBytes > 0 && !a.Tr
 
 // amount returns how many tokens a request needs of a rate that applies to it.
 func (a *Ask) amount(i limitID) int {
+	if a.repays != 0 && a.repays != i {
+		return 0
+	}
 	if amount := specs[i].amount; amount != nil {
 		return amount(a)
 	}

@@ -34,7 +34,6 @@ func TestOnlyHugeBatchesWaitForMoreThanAMinute(t *testing.T) {
 		c := clusterWith(messageRate(10, 20))
 		wantWait := func(ask *Ask, now time.Time, want time.Duration) {
 			t.Helper()
-			ask.Fingerprint = uint64(ask.Messages)
 			if got := refused(t, g, c, ask, now, wire.RateLimited, plans.LimitMessages).RetryAfter; got != want {
 				t.Fatalf("%d messages must wait %v, want %v", ask.Messages, got, want)
 			}
@@ -48,6 +47,45 @@ func TestOnlyHugeBatchesWaitForMoreThanAMinute(t *testing.T) {
 		admit(t, g, c, overdraft(610), start.Add(2*time.Minute))
 		wantWait(overdraft(611), start.Add(1060*time.Second), time.Second) // the other two took 62 seconds of the rate
 		admit(t, g, c, overdraft(611), start.Add(1061*time.Second))
+	})
+}
+
+// HTTP pushes ask for twice the rate, or consumers keep the bucket in debt, so it is never full.
+func TestHugeBatchPassesOnABusyCluster(t *testing.T) {
+	conformEach(t, func(t *testing.T, newLedger newLedger) {
+		for _, consuming := range []bool{false, true} {
+			g, c := newLedger(t, new(fakeSeeder)), clusterWith(messageRate(10, 20))
+			admit(t, g, c, overdraft(1200), start)
+			second, others := overdraft(1200), 0
+			second.Fingerprint = 1
+			for now, retryAt := start, start; ; now = now.Add(time.Second) {
+				if now.Sub(start) > 15*time.Minute {
+					t.Fatalf("consuming %t: the second batch still waits", consuming)
+				}
+				if !now.Before(retryAt) {
+					_, _, err := g.Admit(c, second, now)
+					if err == nil {
+						break
+					}
+					retryAt = now.Add(min(err.RetryAfter, 30*time.Second)) // the longest throttle time
+				}
+				if consuming {
+					if adm, _, err := g.Admit(c, &Ask{Cost: wire.CostDelivery}, now); err == nil {
+						g.Settle(adm, Outcome{Delivered: 20}, now)
+						others++
+					}
+				}
+				for i := 0; i < 4 && !consuming; i++ {
+					if adm, _, err := g.Admit(c, push(5), now); err == nil {
+						g.Settle(adm, Outcome{}, now)
+						others++
+					}
+				}
+			}
+			if others == 0 {
+				t.Errorf("consuming %t: no other request has passed", consuming)
+			}
+		}
 	})
 }
 
@@ -69,6 +107,7 @@ func TestOverdraftsStayWithinTheRateTheBurstAndOneRequest(t *testing.T) {
 			g, ask := gates[rapid.IntRange(0, len(gates)-1).Draw(t, "gateway")], push(rapid.IntRange(1, burst).Draw(t, "push"))
 			if rapid.Bool().Draw(t, "Kafka") {
 				ask = overdraft(rapid.SampledFrom([]int{5, 300, 610, 611, 2000, 9000}).Draw(t, "batch"))
+				ask.Fingerprint = rapid.Uint64Range(0, 2).Draw(t, "fingerprint")
 			}
 			if rapid.Bool().Draw(t, "edit") {
 				c = edited(c, messageRate(rate, burst))

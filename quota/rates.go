@@ -67,8 +67,16 @@ func (d *decision) excess(i limitID) int64 {
 	return max(0, limit.Units(d.ask.amount(i))-d.largest(i, d.bucket(i)))
 }
 
+// excessChange returns what admitting the request adds to a rate's excess.
+func (d *decision) excessChange(i limitID) int64 {
+	if d.ask.repays != 0 {
+		return -d.amount(i)
+	}
+	return d.excess(i)
+}
+
 // owed returns the earlier excess that must be repaid before the request passes. Only a request with an excess of its own waits
-// for that. It takes no place in the backlog or the waitlist meanwhile, where it would delay other producers.
+// for that. Its whole wait must not go into the backlog or the waitlist, where it would delay other producers.
 func (d *decision) owed(i limitID) int64 {
 	if d.excess(i) == 0 {
 		return 0

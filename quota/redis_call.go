@@ -170,7 +170,7 @@ func (b calledBucket) fillRate(rate *decide.Rate, d *decision) {
 	rate.Mode, rate.Ack = d.acc.scriptMode(b.limit), isAck(d.ask.Cost)
 	rate.TooLarge = rate.Amount > rate.Burst && !d.overdraws(b.limit)
 	owed := d.owed(b.limit) // the script knows the current value
-	rate.Excess, rate.Need = d.excess(b.limit), rate.Need-owed
+	rate.Excess, rate.Need = d.excessChange(b.limit), rate.Need-owed
 	if d.ask.produces() {
 		rate.ShareNeed = d.shareNeed(b.limit) - owed
 	}

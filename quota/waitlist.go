@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/wire"
 )
@@ -125,11 +126,12 @@ func (g *Gate) HeadRefused(c *plans.Cluster, a *Ask, report *Report, err *wire.E
 	g.completeRefusal(c, a, true, report, err, now)
 }
 
-// completeRefusal delays a request that a rate has refused, or gives it a ticket and sets its Retry-After.
-func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Report, err *wire.Error, now time.Time) {
+// completeRefusal delays a request that a rate has refused, or gives it a ticket and sets its Retry-After. If the
+// request waits for an earlier excess, it returns the instalment that must take its place instead.
+func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Report, err *wire.Error, now time.Time) (instalment *Ask) {
 	refusing, ok := refusingRate(err)
 	if !ok || a.Fingerprint == 0 {
-		return
+		return nil
 	}
 	t := g.at(now)
 	l := g.open(c, t)
@@ -142,7 +144,7 @@ func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Repo
 	d.begin(&l.acc, c, *a, head, now, t)
 	defer d.clear()
 	if d.owes() {
-		return
+		return d.instalment()
 	}
 
 	g.openShares(l)
@@ -151,7 +153,7 @@ func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Repo
 		if a.Delay == nil {
 			g.delayed.Add(1)
 		}
-		return
+		return nil
 	}
 	rates := appendRates(make([]waitlist.Rate, 0, limitRates), d.rate)
 	wait, listed := l.acc.waitlist.ScheduleRetry(&d.position, next, rates, g.backend.refillFraction())
@@ -161,6 +163,31 @@ func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Repo
 	if !head {
 		d.count(refusing, plans.Enforce, over)
 	}
+	return nil
+}
+
+// instalment returns a request for half a minute of the excess that the current request waits for.
+func (d *decision) instalment() *Ask {
+	i := limitKeyMessages
+	if d.owed(i) == 0 {
+		i = limitMessages
+	}
+	return &Ask{
+		Cost: wire.CostMessages, Key: d.ask.Key, Overdraft: true, Transient: true, repays: i,
+		Messages:    int((min(d.owed(i), d.largest(i, d.bucket(i))/2) + limit.Token - 1) / limit.Token),
+		Fingerprint: d.ask.Fingerprint, DelayUntil: d.ask.DelayUntil, Delay: d.ask.Delay,
+	}
+}
+
+// repay lets an instalment compete for its rate like any batch. Otherwise a busy cluster, whose bucket is never full, would never
+// repay its excess. The refused request keeps its report and error, unless the instalment must wait too.
+func (g *Gate) repay(c *plans.Cluster, instalment *Ask, report Report, err *wire.Error, now time.Time) (Report, *wire.Error) {
+	adm, waitReport, waitErr := g.Admit(c, instalment, now)
+	if waitErr != nil {
+		return waitReport, waitErr
+	}
+	g.Settle(adm, Outcome{}, now)
+	return report, err
 }
 
 // nextTicket returns the ticket of the current request after one more refusal, without its times.

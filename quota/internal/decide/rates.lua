@@ -133,7 +133,7 @@ local function take_tokens(rates, results)
       elseif b.level < 0 and is_message_share(b, rate.share_capacity) then
         open_share(b, rate, b.level) -- a producer's overdraft, which a share that opened later would forgive
       end
-      b.excess = b.excess + rate.excess
+      b.excess = max(0, b.excess + rate.excess)
     end
   end
 end

@@ -37,7 +37,7 @@ type Bucket struct {
 	Largest int64 // the most that one request may take: the plan's whole burst, even in degraded mode
 
 	// Excess is the part of an overdraft that Level does not show, so that it delays only the next such overdraft. Refill that a
-	// full bucket cannot hold repays it.
+	// full bucket cannot hold repays it, and so do the instalments of a request that waits for it.
 	Excess int64
 
 	Window time.Duration // Capacity / Rate: the time from empty to full
