@@ -15,8 +15,8 @@ const (
 	// After patience, a pass checks every readAheadPoll whether it waits for a read of hashes.
 	patience      = 250 * time.Millisecond
 	readAheadPoll = 50 * time.Millisecond
-	// A pass stops reading ahead once it holds this much.
-	maxPassRecords = 200_000
+	// A pass stops reading ahead once it holds this much. After a crash, all of it counts as possibly stored.
+	maxPassRecords = 32_000
 	maxPassBytes   = 64 << 20
 )
 
