@@ -41,6 +41,15 @@ func TestOnlyOwnIDsMakeTheDedupCacheTooSmall(t *testing.T) {
 		err := w.pool.QueryRow(t.Context(), `SELECT count(id_ranges) = 3 FROM queen.log_txns`).Scan(&ok)
 		return err == nil && ok
 	})
+	// Once the index covers the ids, a small cache does no harm. This lock keeps the indexer behind.
+	indexing, err := w.pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = indexing.Rollback(t.Context()) }() // it has written nothing
+	if _, err := indexing.Exec(t.Context(), `SELECT queen.lock_dedup_index(id) FROM queen.log_partitions`); err != nil {
+		t.Fatal(err)
+	}
 	w.fillWindow(30)
 	everyPath(generated)
 	if st := w.b.fuser.Stats(); st.SearchedIDs > 0 || st.Evictions == 0 || st.CacheTooSmall {
