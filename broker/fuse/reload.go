@@ -19,9 +19,9 @@ const (
 	idBytes = 11
 )
 
-// reloadIfDueLocked follows a search of evicted ids. The caller owns e, which may be nil. It reports whether the search's cause
-// was a passing one, which is now removed.
-func (f *Fuser) reloadIfDueLocked(s *search, e *entry, now time.Time) (mended bool) {
+// reloadIfDueLocked follows a search of evicted ids. The caller owns e, which may be nil. It reports whether the search had a
+// temporary cause, which it has now removed.
+func (f *Fuser) reloadIfDueLocked(s *search, e *entry, now time.Time) (temporary bool) {
 	if e == nil || e.dropped || !e.complete {
 		return false
 	}
@@ -36,9 +36,9 @@ func (f *Fuser) reloadIfDueLocked(s *search, e *entry, now time.Time) (mended bo
 	case s.scans && s.indexedTo >= 0 && unindexed <= min(maxPage, f.cache.limit/2/idBytes):
 		// The newest ids were evicted before they were indexed. A new load reads only those.
 		e.reset(e.window)
-		mended, e.resetAt = now.Sub(e.resetAt) >= keepFor, now
+		temporary, e.resetAt = now.Sub(e.resetAt) >= keepFor, now
 	}
-	return mended
+	return temporary
 }
 
 // reload fills next with the whole window, and puts it in place of old unless it does not fit.

@@ -213,7 +213,7 @@ func (f *Fuser) advanceSearch(s *search, wq *writeQueue) (done bool, err error) 
 	if !done || !s.overflow {
 		return done, err
 	}
-	if mended := f.reloadIfDueLocked(s, wq.entry, now); long && !mended && len(s.wanted) > 0 { // a late retry finds all its ids
+	if temporary := f.reloadIfDueLocked(s, wq.entry, now); long && !temporary && len(s.wanted) > 0 { // a late retry finds all its ids
 		f.noteOverflowLocked(s, now)
 	}
 	return done, err

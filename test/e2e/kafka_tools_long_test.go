@@ -229,7 +229,8 @@ func mirrorMakerCopiesRecordsAndOffsets(k kafkaTools) {
 		k.ok(source.client.ProduceSync(k.ctx, &kgo.Record{Topic: "orders", Partition: int32(i % 2), Key: []byte("k"), Value: []byte(strconv.Itoa(i))}).FirstErr())
 	}
 	testkit.Eventually(k, toolPatience, "the source's commits", func() bool {
-		source.client.Request(k.ctx, &kmsg.FindCoordinatorRequest{CoordinatorKey: "done", CoordinatorKeys: []string{"done"}}) //nolint:errcheck // it creates the offsets' topic
+		// This request makes Kafka create its topic of offsets.
+		kafkaRequest[*kmsg.FindCoordinatorResponse](source, source.client, &kmsg.FindCoordinatorRequest{CoordinatorKey: "done", CoordinatorKeys: []string{"done"}})
 		return source.commit("done", "", -1, "orders", 100) == 0 && source.commit("behind", "", -1, "orders", 60) == 0
 	})
 
@@ -246,7 +247,7 @@ func mirrorMakerCopiesRecordsAndOffsets(k kafkaTools) {
 		}
 	}
 	testkit.Eventually(k, toolPatience, "the groups' offsets", func() bool {
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // faster polls would use up the plan's request rate
 		return k.committed("done") == 100 && k.committed("behind") > 0
 	})
 	if offset := k.committed("behind"); offset > 60 {
