@@ -70,21 +70,20 @@ func (c *command) run(ctx context.Context, m *client.Message, pause func(error))
 	go func() { exited <- cmd.Wait() }()
 
 	var err error
-	defer stdout.finish()
 	select {
 	case err = <-exited:
 	case <-ctx.Done():
 		// The exit status no longer counts: many programs exit with 0 after SIGTERM, although their work is unfinished.
 		endGroup(cmd.Process)
 		<-exited
-		return failure(context.Cause(ctx), stderr.finish())
+		return failure(context.Cause(ctx), finish(stdout, stderr))
 	}
 	if cmd.ProcessState != nil && cmd.ProcessState.Success() {
-		stderr.finish()
+		finish(stdout, stderr)
 		return nil
 	}
 	endGroup(cmd.Process) // or its background processes would run beside the retry
-	err = failure(err, stderr.finish())
+	err = failure(err, finish(stdout, stderr))
 	switch cmd.ProcessState.ExitCode() {
 	case exitReject:
 		return client.AsRejected(err)

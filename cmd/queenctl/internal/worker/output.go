@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -54,12 +55,20 @@ func (o *output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// finish passes on what an exited command has left in the pipe, and returns the end of the output.
-func (o *output) finish() []byte {
+// finish passes on what an exited command has left in its pipes, and returns the end of its standard error.
+func finish(stdout, stderr *output) []byte {
+	var both sync.WaitGroup
+	both.Go(stdout.drain)
+	both.Go(stderr.drain)
+	both.Wait()
+	return stderr.tail
+}
+
+func (o *output) drain() {
 	for waited, limit := time.Duration(0), o.written.Load()+maxPipeBytes; waited < outputWait && o.written.Load() < limit; {
 		select {
 		case <-o.done:
-			return o.tail
+			return
 		case <-time.After(outputTick):
 			if !o.writing.Load() {
 				waited += outputTick
@@ -68,5 +77,4 @@ func (o *output) finish() []byte {
 	}
 	o.pipe.Close()
 	<-o.done
-	return o.tail
 }
