@@ -44,7 +44,7 @@ func (m *mixed) holder(p *mixedProgress, id string, until wire.DedupUntil) int64
 	for at >= 0 && p.messages[at].id != id {
 		at--
 	}
-	if until == "" {
+	if until == "" && at >= p.idsFrom {
 		return at
 	}
 	readers := slices.DeleteFunc(slices.Clone(m.groups), func(g *mixedGroup) bool { return !g.reads })

@@ -15,6 +15,9 @@ type mixedPartition struct {
 	messages []mixedMessage
 	delayed  []string // the ids of its pending timers, earliest first
 	rate     int      // deliveries to each group in two periods; 0: no limit
+
+	// When retention empties the partition, its expired ids go too. Below this offset, no push is a duplicate and no id names a message.
+	idsFrom int64
 }
 
 type mixedMessage struct {

@@ -303,11 +303,8 @@ func (m *mixed) send(p *mixedProgress, l *mixedLease, items ...AckItem) {
 		g.Lease, g.Unordered, fences = l.id, cached && !l.ordered && m.maybe("hint"), []string{l.id}
 	}
 	mustRefuse, mayRefuse, call := named && l.expired, false, ""
-	// If an age limit has removed a leased message together with its hash, only its offset can still name it.
-	var unidentified int64
-	m.scan("SELECT least(log_start, txns_start) FROM queen.log_partitions WHERE id = $1", []any{p.id}, &unidentified)
 	for _, it := range items {
-		mayRefuse = mayRefuse || !cached && it.Offset < unidentified
+		mayRefuse = mayRefuse || !cached && it.Offset < p.idsFrom
 		call += fmt.Sprintf(" %c%d", "crfd"[it.Status], it.Offset)
 		for at := range int64(len(p.messages)) {
 			if !named && !l.ordered && p.sharesID(it.Offset)(at) {
@@ -477,6 +474,9 @@ func (m *mixed) ageAndTrim(aged *mixedProgress) {
 		m.must(only(m.store.Trim(m.ctx, task, []int64{p.id}, 1000, true)))
 		from := p.start
 		m.scan("SELECT log_start FROM queen.log_partitions WHERE id = $1", []any{p.id}, &p.start)
+		if p.start > from && p.start == int64(len(p.messages)) {
+			p.idsFrom = p.start
+		}
 		for at := from; at < int64(len(p.messages)); at++ {
 			msg, needs := p.messages[at], m.neededBy(p.number, at, at)
 			switch {
