@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/hist"
@@ -202,4 +203,15 @@ func TestAnAckWithNextIsRecordedAsAPopAndAnAck(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProducerMakesNoCallAfterTheLoad(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := NewStage(nil, 1, nil, nil, 3)
+		go s.actor("G13", 1).produce(t.Context(), time.Second, func() { t.Error("the producer made a call after the load had ended") })
+		synctest.Wait()
+		s.Drain()
+		time.Sleep(time.Minute)
+	})
 }

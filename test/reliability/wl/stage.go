@@ -193,9 +193,11 @@ func (a *Actor) remark(format string, args ...any) {
 	a.rec.Note(hist.Remark, &hist.RemarkNote{Text: fmt.Sprintf(format, args...)})
 }
 
-// produce calls one over and over, every d or so, until the load ends.
+// produce calls one over and over, every d or so, until the load ends. It makes no call after that, when the consumers may have left.
 func (a *Actor) produce(ctx context.Context, d time.Duration, one func()) {
-	for a.stage.Loading() && a.pause(ctx, d) {
+	loading, stop := a.whileLoading(ctx)
+	defer stop()
+	for a.pause(loading, d) && a.stage.Loading() {
 		one()
 	}
 }
