@@ -28,7 +28,8 @@ type lane []cell
 
 // gateRounds are the runs of gateways: rounds of lanes. The first keeps the machine busy, and the next two wait most of the time.
 // The fourth moves a cluster.
-// G6-turns and G6 come last and alone, because they compare latencies, which any other workload would decide.
+// The last three run alone. G6-turns and G6 compare latencies, which any other workload would decide, and the short run of G1
+// needs an undisturbed period for rule C2.
 // Each cell has quiet load first, in which what a fault forgives is not forgiven.
 func gateRounds() [][]lane {
 	floors := hist.Floors{Admitted: 300, Refused: 200}
@@ -46,7 +47,6 @@ func gateRounds() [][]lane {
 				Workloads: []string{"G11"}, Brokers: 3, Gateways: 2, Quiet: 3 * time.Second,
 				Nemeses: []string{"N1:kill-9", "N4:slow", "N3", "N4:errors", "N4:deaf-back", "N4:lost"}, Floors: hist.Floors{Pushes: 300},
 			}},
-			{{Workloads: []string{"G1"}, Brokers: 1, Gateways: 1, Quota: "local", Load: 8 * time.Second, Floors: floors}},
 		},
 		{
 			{{
@@ -60,6 +60,7 @@ func gateRounds() [][]lane {
 		},
 		{{moves("move", "stale")}},
 		{{turns}},
+		{{{Workloads: []string{"G1"}, Brokers: 1, Gateways: 1, Quota: "local", Load: 8 * time.Second, Floors: floors}}},
 		{{{Workloads: []string{"G6"}, Brokers: 2, Gateways: 3, Quota: "exact", Load: 25 * time.Second, Floors: hist.Floors{Admitted: 300}}}},
 	}
 }
