@@ -44,5 +44,8 @@ assert altered.resources[0][0] == 0, altered
 admin.close()
 
 threading.Thread(target=produce, daemon=True).start()
-for record in KafkaConsumer("t", group_id="g", auto_offset_reset="earliest", **login):
+# When the consumer reconnects, its heartbeat thread can read the login's response, and the main thread then waits for
+# request_timeout_ms, five minutes by default. The tests that close connections use the guide's setting.
+timeout = {"request_timeout_ms": 30_000} if "REPORT" in os.environ else {}
+for record in KafkaConsumer("t", group_id="g", auto_offset_reset="earliest", **login, **timeout):
     print(record.value.decode(), flush=True)
