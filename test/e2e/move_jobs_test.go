@@ -144,6 +144,8 @@ func testMoveUnderAWorker(t *testing.T, s *twoCells) {
 		err := sdk.Consume(ctx, "jobs", func(_ context.Context, job *client.Message) error {
 			if _, twice := seen.LoadOrStore(job.TransactionID, true); twice {
 				t.Errorf("%s ran twice", job.TransactionID)
+			} else if job.DeliveryAttempt != 1 {
+				t.Errorf("%s first ran in attempt %d", job.TransactionID, job.DeliveryAttempt)
 			}
 			if runs.Add(1); !moved.Load() {
 				time.Sleep(50 * time.Millisecond)
@@ -158,6 +160,10 @@ func testMoveUnderAWorker(t *testing.T, s *twoCells) {
 	c.moveTo("second")
 	if moved.Store(true); runs.Load() == jobs {
 		t.Error("the backlog ended before the move")
+	}
+	// The whole backlog can take longer than one wait allows, as it does with the race detector.
+	for n := int64(1000); n < jobs; n += 1000 {
+		testkit.Eventually(t, testkit.Patience, fmt.Sprint(n, " jobs have run"), func() bool { return runs.Load() >= n })
 	}
 	testkit.Eventually(t, testkit.Patience, "all jobs are completed", func() bool {
 		return runs.Load() >= jobs && c.number("second", "SELECT count(*) FROM queen.log_spans WHERE "+ofCluster) == 0
