@@ -11,7 +11,7 @@ import (
 // poolSpread is over how many shares the tenant of G11 is spread, so that every broker has some of them.
 const poolSpread = 32
 
-// Pool is G11: pushes and waiting pops of a tenant that is spread over all brokers, while brokers fail in every way. What
+// Pool is G11: pushes and pops of a tenant that is spread over all brokers, while brokers fail in every way. What
 // was pushed is there once at the end, so no push was sent to a second broker after a first may have had it.
 func Pool() Workload {
 	w := Workload{Name: "G11", Prepare: func(ctx context.Context, s *Stage) error {
@@ -28,11 +28,7 @@ func Pool() Workload {
 		w.Threads = append(w.Threads,
 			func(ctx context.Context, a *Actor) {
 				for a.stage.Loading() && ctx.Err() == nil {
-					v, kind := a.Pop(ctx, a.anyone(), hist.PopArgs{Queue: q.Name, Group: "g", Batch: 20, Wait: true, TimeoutMs: 3000, Subscription: "all"})
-					if kind == hist.OK && len(v.Messages) > 0 {
-						a.Ack(ctx, a.anyone(), "g", acks(v.LeaseID, "", v.Messages...)...)
-					}
-					if kind != hist.OK && !a.pause(ctx, 100*time.Millisecond) {
+					if a.popAndAck(ctx, q, 3000) != hist.OK && !a.pause(ctx, 100*time.Millisecond) {
 						return
 					}
 				}
@@ -43,7 +39,27 @@ func Pool() Workload {
 		defer cancel()
 		a.stage.Fleet.Pools(quiet, 200*time.Millisecond)
 	})
+	w.Threads = append(w.Threads, func(ctx context.Context, a *Actor) { a.popInTurn(ctx, w.Queues) })
 	return w
+}
+
+// popAndAck pops a batch and acknowledges it. It returns the outcome of the pop, which waits unless waitMs is zero.
+func (a *Actor) popAndAck(ctx context.Context, q *hist.Queue, waitMs int) hist.Kind {
+	v, kind := a.Pop(ctx, a.anyone(), hist.PopArgs{Queue: q.Name, Group: "g", Batch: 20, Wait: waitMs > 0, TimeoutMs: waitMs, Subscription: "all"})
+	if kind == hist.OK && len(v.Messages) > 0 {
+		a.Ack(ctx, a.anyone(), "g", acks(v.LeaseID, "", v.Messages...)...)
+	}
+	return kind
+}
+
+// popInTurn pops from each queue in turn, with a short wait or none, so that a failing broker receives pops before the gateways
+// remove it. The long polls rarely do: they reached it before the fault, and no push gets through to end them.
+func (a *Actor) popInTurn(ctx context.Context, queues []hist.Queue) {
+	next := 0
+	a.produce(ctx, 20*time.Millisecond, func() {
+		a.popAndAck(ctx, &queues[next], 10*a.dice.IntN(2))
+		next = (next + 1) % len(queues)
+	})
 }
 
 // flow is how many clients may have a push under way.
