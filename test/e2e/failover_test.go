@@ -129,12 +129,22 @@ func (f *fleet) checkLog(n int, before []logRecord, id string) (got []logRecord)
 }
 
 // awaitTimeline waits until all brokers are ready, and those that have had a push report the timeline.
+// A broker with empty caches does not read the timeline, so pushes to other queues continue until it has cached something.
 func (f *fleet) awaitTimeline(timeline float64) {
 	f.t.Helper()
+	n := 0
 	for _, b := range f.brokers {
+		metrics := "http://" + b.Ops + "/metrics"
 		testkit.Eventually(f.t, followWithin, fmt.Sprintf("%s to follow to timeline %v", b.Addr, timeline), func() bool {
-			return f.isReady(b) && metric(f.t, "http://"+b.Ops+"/metrics", "queengate_broker_database_away") == 0 &&
-				(!f.hadPush(b) || metric(f.t, "http://"+b.Ops+"/metrics", "queengate_broker_database_timeline") == timeline)
+			if !f.isReady(b) || metric(f.t, metrics, "queengate_broker_database_away") != 0 {
+				return false
+			}
+			if !f.hadPush(b) || metric(f.t, metrics, "queengate_broker_database_timeline") == timeline {
+				return true
+			}
+			n++
+			f.api(n).Do(f.t, "POST", "/api/v1/push", items(fmt.Sprint("other", n%64), "p", fmt.Sprint(timeline, "-", n), 1))
+			return false
 		})
 	}
 }
