@@ -3,6 +3,7 @@ package kafka
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 	"io"
 	"log/slog"
@@ -280,18 +281,26 @@ func TestRequestsWaitOutAnOutage(t *testing.T) {
 	}
 }
 
+// connect gives the session a connection, and returns the client's end.
+func (s *scripted) connect(t *testing.T) net.Conn {
+	t.Helper()
+	ln := netconn.NewPipeListener()
+	client, err := ln.Dial()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s.Conn, err = ln.Accept(); err != nil {
+		t.Fatal(err)
+	}
+	return client
+}
+
 func TestAWaitingRequestIsDroppedWhenItsClientHangsUp(t *testing.T) {
 	t.Parallel()
 	for acks, wantRetries := range map[int16]bool{-1: false, 1: false, 0: true} {
 		synctest.Test(t, func(t *testing.T) {
-			s, ln := newScripted(unavailable), netconn.NewPipeListener()
-			client, err := ln.Dial()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if s.Conn, err = ln.Accept(); err != nil {
-				t.Fatal(err)
-			}
+			s := newScripted(unavailable)
+			client := s.connect(t)
 			time.AfterFunc(outagePause/2, func() { _ = client.Close() })
 			c := &conn{server: &Server{}, session: s, start: time.Now()}
 			c.produce(&kmsg.ProduceRequest{Version: 8, Acks: acks, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{
@@ -299,6 +308,35 @@ func TestAWaitingRequestIsDroppedWhenItsClientHangsUp(t *testing.T) {
 			}})
 			if len(s.pushes) > 1 != wantRetries || c.ending == nil {
 				t.Errorf("acks=%d: %d pushes, and the connection ends with %v", acks, len(s.pushes), c.ending)
+			}
+		})
+	}
+}
+
+func TestRequestsBehindARefusalAreDroppedIfTheirClientHangsUp(t *testing.T) {
+	t.Parallel()
+	limited := &wire.Error{Code: wire.RateLimited, RetryAfter: time.Minute}
+	for name, tc := range map[string]struct {
+		refusal     *wire.Error
+		hangUpAfter time.Duration
+		want        error // with which the connection ends
+	}{
+		"the client gives up during the pause": {limited, time.Second, io.EOF},
+		"the client waits for the refusal":     {limited, time.Hour, nil},
+		"the refusal has no pause":             {ErrTooLarge, 0, nil},
+		"the client exits without waiting":     {nil, 0, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newScripted(tc.refusal)
+			s.topics = `[{"offset":0}]`
+			client, c := s.connect(t), &conn{server: &Server{}, session: s, start: time.Now()}
+			defer time.AfterFunc(tc.hangUpAfter, func() { _ = client.Close() }).Stop()
+			synctest.Wait()
+			c.produce(&kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{
+				{Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchOf(-1, 0, 1, records("1"))}}},
+			}})
+			if !errors.Is(c.ending, tc.want) {
+				t.Errorf("%s: the connection ends with %v, want %v", name, c.ending, tc.want)
 			}
 		})
 	}

@@ -183,7 +183,7 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _
 	}
 	// Many clients retry only a few times, so part of the wait is spent here.
 	paused := max(0, min(r.RetryAfter, time.Until(deadline)))
-	c.pause(paused)
+	c.delayRequest(paused)
 	return r.throttle(paused), r
 }
 
