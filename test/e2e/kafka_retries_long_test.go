@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -42,6 +44,9 @@ func TestKafkaClientRetries(t *testing.T) {
 					c.compare(fault, idempotent)
 				})
 			}
+		}
+		if modes[0] && name != "kafkajs" && name != "platformatic" { // their overlapping sends have no order
+			run(name+"/stream", func(k *kafkaCluster) { kafkaStreamKeepsItsOrder(k.newRetryingClient(name)) })
 		}
 		if strings.HasPrefix(name, "librdkafka") {
 			run(name+"/abandoned", func(k *kafkaCluster) { kafkaAbandonedRequestsAreFenced(k.newRetryingClient(name)) })
@@ -163,6 +168,26 @@ func (c *retryingClient) compare(fault string, idempotent bool) {
 	if !slices.Equal(stored, confirmed) {
 		c.Errorf("stored are %v, want %v", stored, confirmed)
 	}
+}
+
+// An idempotent producer loses three responses while its application keeps sending, so new records arrive at every stage of a retry.
+func kafkaStreamKeepsItsOrder(c *retryingClient) {
+	c.launch(true)
+	stream := func() {
+		for range 100 {
+			n := strconv.Itoa(len(c.calls))
+			c.send("a"+n, "b"+n, "c"+n)
+			time.Sleep(2 * time.Millisecond)
+		}
+	}
+	for range 3 {
+		stream()
+		lost := c.proxy.next(kmsg.Produce, loseResponse)
+		stream()
+		c.await("the lost response", lost)
+	}
+	c.settle()
+	c.compare("lost", true)
 }
 
 // librdkafka gives up a request at its message timeout, and continues with a higher epoch.

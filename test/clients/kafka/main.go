@@ -32,7 +32,7 @@ func main() {
 	case "kafka-go":
 		runKafkaGo()
 	case "sarama":
-		runSarama(sarama.DefaultVersion)
+		runSarama(sarama.V2_1_0_0) // the default of older releases
 	case "sarama-2.8":
 		runSarama(sarama.V2_8_0_0)
 	default:
