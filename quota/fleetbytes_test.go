@@ -192,6 +192,25 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 	}
 }
 
+// withRedisPaused calls during in an outage of Redis, and returns when the gateways have reported to it again.
+func (o *usageTest) withRedisPaused(during func()) {
+	for _, g := range o.gates {
+		o.offer(g, 1, 0) // so that each knows the usage
+	}
+	setBudget(faultBudget, o.gates...)
+	o.server.Pause()
+	during()
+	o.pass(time.Second)
+	setBudget(testBudget, o.gates...)
+	o.server.Resume()
+	for _, g := range o.gates {
+		for !g.fleet().connected() {
+			o.pass(100 * time.Millisecond)
+		}
+	}
+	o.pass(time.Second)
+}
+
 // A Redis that stood still knows nothing of what happened meanwhile: what a broker measured, and what was stored.
 func TestDegradedUsageCountsAfterRedisRecovers(t *testing.T) {
 	for rule, meanwhile := range map[string]func(*usageTest){
@@ -209,19 +228,7 @@ func TestDegradedUsageCountsAfterRedisRecovers(t *testing.T) {
 		t.Run(rule, func(t *testing.T) {
 			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 				o.measure(9000)
-				for _, g := range o.gates {
-					o.offer(g, 1, 0) // each has heard
-				}
-				setBudget(faultBudget, o.gates...)
-				o.server.Pause()
-				meanwhile(o)
-				o.pass(time.Second)
-				setBudget(testBudget, o.gates...)
-				o.server.Resume()
-				for !o.gates[0].fleet().connected() {
-					o.pass(100 * time.Millisecond)
-				}
-				o.pass(time.Second)
+				o.withRedisPaused(func() { meanwhile(o) })
 				for i, g := range o.gates {
 					if o.offer(g, 1, 10) {
 						t.Errorf("gateway %d lets a push in", i)
@@ -230,6 +237,61 @@ func TestDegradedUsageCountsAfterRedisRecovers(t *testing.T) {
 			}, 3)
 		})
 	}
+}
+
+// A measurement that only one gateway has made must not hide the bytes that it stored before, and must not count them twice either.
+func TestAMeasurementDuringAnOutageCountsEachPushOnce(t *testing.T) {
+	for _, measuring := range []int{0, 2} { // it reports first, or last
+		t.Run(fmt.Sprint("gateway ", measuring, " measures"), func(t *testing.T) {
+			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
+				push := func(gateway int, bytes int64) {
+					t.Helper()
+					if !o.offer(o.gates[gateway%3], 1, bytes) {
+						t.Fatalf("gateway %d refuses a push of %d bytes below the limit", gateway%3, bytes)
+					}
+				}
+				o.measure(9000)
+				o.withRedisPaused(func() {
+					for gateway := range 3 {
+						push(gateway, 0) // Redis runs this call late, and would reserve its bytes
+					}
+					push(measuring, 300)
+					o.pass(time.Second)
+					o.gates[measuring].Measured(o.cluster, Usage{RetainedBytes: 9300, ComputedAt: o.now})
+					push(measuring+1, 300)
+					push(measuring+2, 300)
+				})
+				push(0, 100)
+				o.pass(time.Second)
+				for _, g := range o.gates {
+					refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+				}
+			}, 3)
+		})
+	}
+}
+
+// A nearly full cluster looks overfull if Redis adds the pushes of an outage, but misses what retention has freed meanwhile.
+func TestBytesFreedDuringAnOutageAreAvailableAfterIt(t *testing.T) {
+	eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
+		o.measure(9000)
+		o.withRedisPaused(func() {
+			for _, g := range o.gates {
+				if !o.offer(g, 1, 1200/int64(len(o.gates))) {
+					t.Fatal("the first push of the outage is refused")
+				}
+			}
+			o.pass(time.Second)
+			for _, g := range o.gates {
+				g.Measured(o.cluster, Usage{RetainedBytes: 9000, ComputedAt: o.now})
+			}
+		})
+		for i, g := range o.gates {
+			if !o.offer(g, 1, 10) {
+				t.Errorf("gateway %d refuses a push at 9000 of 10000 bytes", i)
+			}
+		}
+	}, 1, 3)
 }
 
 // While Redis is unavailable each gateway counts what it adds for all of them, from the last measure on.

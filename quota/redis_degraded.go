@@ -46,6 +46,10 @@ func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
 	acc, s := &l.acc, l.sync
 	gateways, brief, now := acc.gateways, t-s.degradedAt <= briefOutage, f.gate.epoch.Add(time.Duration(t))
 	acc.split(1, t)
+	// Mirror reports only the bytes stored since this measurement, so Redis needs it to count those stored before.
+	if bytes, age, ok := acc.storage.RecentMeasurement(now); ok && acc.active[limitStorage] {
+		f.sendMeasurement(s, f.scriptTime(now), age, bytes, *acc.limits.MaxRetainedBytes)
+	}
 	acc.storage.Mirror(t)
 	s.epoch = f.epochs.Add(1)
 

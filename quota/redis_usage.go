@@ -113,12 +113,17 @@ func (f *fleet) storageMeasured(l *ledger, c *plans.Cluster, u Usage) bool {
 	if since.IsZero() {
 		since = u.ComputedAt
 	}
+	f.sendMeasurement(s, since.UnixMicro(), 0, u.RetainedBytes, *c.Limits.MaxRetainedBytes)
+	return true
+}
+
+// sendMeasurement sends Redis a measurement that was requested age before a time on its clock, in the form of scriptTime.
+func (f *fleet) sendMeasurement(s *syncState, at any, age time.Duration, bytes, planLimit int64) {
 	f.pipe.Send(s.keys.lane, &redispipe.Call{
 		Script: redispipe.Measured, Keys: []string{s.keys.storage},
-		Args: []any{since.UnixMicro(), max(0, u.RetainedBytes), min(*c.Limits.MaxRetainedBytes, decide.MaxAmount)},
+		Args: []any{at, age.Microseconds(), max(0, bytes), min(planLimit, decide.MaxAmount)},
 	})
 	f.pipe.Flush(s.keys.lane)
-	return true
 }
 
 // monthLoaded sends Redis a month's counts from the control database.

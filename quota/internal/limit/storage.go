@@ -65,6 +65,12 @@ func (s *Storage) Total(parts int64) int64 {
 // Full reports whether a push must be refused: by the estimate of this moment, or because a measure set the block.
 func (s *Storage) Full(cap, parts int64) bool { return s.Blocked || s.Total(parts) >= cap }
 
+// RecentMeasurement returns the last measurement and its age, unless there is none or the next one is overdue.
+func (s *Storage) RecentMeasurement(now time.Time) (bytes int64, age time.Duration, ok bool) {
+	age = now.Sub(s.Computed)
+	return s.measured, age, age >= 0 && age <= measurementLag
+}
+
 // Mirror hands the estimate to Redis at time t. Redis may be stale, so the local estimate is a lower bound until the
 // next measurement.
 func (s *Storage) Mirror(t int64) {

@@ -1,13 +1,19 @@
 -- Records a measurement of a cluster's storage, which includes everything stored before it was requested.
 --
 -- KEYS  the storage hash, whose fields decide/quotas.lua describes
--- ARGV  when the measurement was requested, in microseconds of Redis's clock; its bytes; the plan's limit, or -1
+-- ARGV  a time in microseconds of Redis's clock, or "" for TIME; how long before that the measurement was requested; its bytes;
+--       the plan's limit, or -1
 --
 -- It blocks pushes at the limit, and unblocks them at 90 % of it. It ignores a measurement that is older than the last.
 
 local floor = math.floor
 local TICK, DAY_MS = 1e4, 86400e3 -- as in the decision script
-local at, measured, limit = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3])
+local at, measured, limit = tonumber(ARGV[1]), tonumber(ARGV[3]), tonumber(ARGV[4])
+if not at then
+  local t = redis.call('TIME')
+  at = t[1] * 1e6 + t[2]
+end
+at = at - tonumber(ARGV[2])
 local function digits(n) return string.format('%.0f', n) end
 
 if at <= tonumber(redis.call('HGET', KEYS[1], 'at') or -1) then return {0} end
