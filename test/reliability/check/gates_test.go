@@ -194,6 +194,14 @@ var badGates = []bad{
 		s.now += 2 * second
 		s.noted(hist.Parked, &hist.ParkedNote{Gateway: "gw1", Polls: 1, AskedMs: 1})
 	}, "counts 1 waiting polls"},
+	{"a gauge misses a poll whose client hangs up later", C4, nil, func(s *story) {
+		s.behind(hist.Cluster{Limits: hist.Limits{Parked: 5}})
+		a := s.request(1, wait4)
+		s.now += 2 * second
+		s.noted(hist.Parked, &hist.ParkedNote{Gateway: "gw1", AskedMs: 1})
+		s.now += second
+		a.hang()
+	}, "counts 0 waiting polls"},
 	{"a broker waits for nobody", C4, nil, func(s *story) {
 		s.behind(hist.Cluster{Limits: hist.Limits{Parked: 5}})
 		s.request(1, wait4).hang()
@@ -653,7 +661,7 @@ func TestGatewaysThatDecideAlone(t *testing.T) {
 // The histories above that a busy machine explains. All others turn their rule red on any.
 var explained = []string{
 	"a poll too many waits", "a slot is lost", "a gauge counts a client that is gone", "a broker waits for nobody",
-	"a slot is lost while a broker stands still",
+	"a slot is lost while a broker stands still", "a gauge misses a poll whose client hangs up later",
 	"goroutines stay behind", "descriptors stay behind",
 	"a shrinking pool hides descriptors that stay behind",
 	"a place is lost", "a deleted queue counts", "a block is not released",
@@ -691,5 +699,25 @@ func TestWhatABusyMachineExplainsOfGateways(t *testing.T) {
 	}
 	if found != len(explained) {
 		t.Errorf("%d of %d histories are told", found, len(explained))
+	}
+}
+
+func TestAClientHangsUpWhileAPausedBrokerDelaysItsRefusal(t *testing.T) {
+	t.Parallel()
+	s := tell(t)
+	s.behind(hist.Cluster{Limits: hist.Limits{Parked: 1}})
+	f := hist.Fault{Name: "N3", Action: "pause", Target: "br1", Effect: "stopped"}
+	s.fault(1, hist.FaultBegins, f)
+	s.fault(1, hist.FaultObserved, f)
+	refused, waiting := s.request(1, wait4), s.request(2, wait4)
+	s.now += 2 * second
+	s.noted(hist.Parked, &hist.ParkedNote{Gateway: "gw1", Polls: 1, AskedMs: 1})
+	s.now += second
+	refused.hang()
+	s.fault(1, hist.FaultEnds, f)
+	s.now += second
+	waiting.ok(&hist.AskAnswer{})
+	if rules, texts := red(s.judge()); len(rules) > 0 {
+		t.Errorf("red: %v\n%v", rules, texts)
 	}
 }

@@ -40,6 +40,10 @@ func (f *faults) counted(from, to int64) bool {
 	})
 }
 
+// mayLackSlot reports whether a client may have hung up before it saw its refusal. A poll without a slot first asks a broker
+// once, so a fault can delay its refusal.
+func (j *judge) mayLackSlot(a *ask) bool { return a.gone && !j.faults.quiet(a.inv, a.ret) }
+
 // slots judges the cap of C4: never more polls wait than the plan allows, and none is refused while there is room.
 func (j *judge) slots(c *hist.Cluster, asks []*ask) {
 	most := c.Limits.Parked
@@ -71,7 +75,7 @@ func (j *judge) slots(c *hist.Cluster, asks []*ask) {
 			}
 			sure := 0
 			for _, b := range asks {
-				if b.Does == hist.DoesPoll && b.inv+int64(held) <= at && b.ret >= at && (b.kind == hist.OK || b.gone) {
+				if b.Does == hist.DoesPoll && b.inv+int64(held) <= at && b.ret >= at && (b.kind == hist.OK || b.gone) && !j.mayLackSlot(b) {
 					sure++
 				}
 			}
@@ -87,7 +91,7 @@ func (j *judge) slots(c *hist.Cluster, asks []*ask) {
 func (j *judge) gauges() {
 	for _, p := range j.gates.parked {
 		broker := isBroker(j.header, p.Gateway)
-		from, open, rest := p.from-int64(letGo), 0, true
+		from, open, uncertain, rest := p.from-int64(letGo), 0, 0, true
 		for _, a := range j.gates.polls {
 			// A refused poll holds no slot, however long its refusal takes.
 			if !broker && a.node != p.Gateway || a.inv > p.to || a.kind == hist.Fail {
@@ -96,6 +100,9 @@ func (j *judge) gauges() {
 			rest = rest && a.inv < from && (a.ret < from || a.ret > p.to+int64(onItsWay))
 			if a.ret > p.to {
 				open++
+				if j.mayLackSlot(a) {
+					uncertain++
+				}
 			}
 		}
 		if !rest || len(j.gates.polls) == 0 {
@@ -114,7 +121,7 @@ func (j *judge) gauges() {
 			continue
 		}
 		j.rules[C4].checked++
-		if open != p.Polls {
+		if p.Polls > open || p.Polls < open-uncertain {
 			j.late(C4, from, p.to, nil, "%s counts %d waiting polls at %s, when %d wait", p.Gateway, p.Polls, clockTime(p.to), open)
 		}
 	}
