@@ -264,7 +264,7 @@ func TestAMeasurementDuringAnOutageCountsEachPushOnce(t *testing.T) {
 				push(0, 100)
 				o.pass(time.Second)
 				for _, g := range o.gates {
-					refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+					_ = refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 				}
 			}, 3)
 		})
