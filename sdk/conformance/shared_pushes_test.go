@@ -127,7 +127,10 @@ func throttledPushStaysShared(s *session) {
 	const wait = 300 * time.Millisecond
 	var seen sync.Map
 	s.inject("/push", always, func(x *exchange, forward func()) {
-		if _, repeated := seen.LoadOrStore(x.body, true); repeated || strings.Count(x.body, `"payload"`) == 1 {
+		if strings.Count(x.body, `"payload"`) == 1 {
+			time.Sleep(wait / 10) // or one caller could make most of the pushes alone, while all others wait for their retry
+			forward()
+		} else if _, repeated := seen.LoadOrStore(x.body, true); repeated {
 			forward()
 		} else {
 			refuse(429, "rate_limited", wait)(x, nil)
