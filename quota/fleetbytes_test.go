@@ -192,7 +192,7 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 	}
 }
 
-// withRedisPaused calls during in an outage of Redis, and returns when the gateways have reported to it again.
+// withRedisPaused runs a function while Redis is paused, and returns when the gateways have reported to it again.
 func (o *usageTest) withRedisPaused(during func()) {
 	for _, g := range o.gates {
 		o.offer(g, 1, 0) // so that each knows the usage
@@ -253,7 +253,7 @@ func TestAMeasurementDuringAnOutageCountsEachPushOnce(t *testing.T) {
 				o.measure(9000)
 				o.withRedisPaused(func() {
 					for gateway := range 3 {
-						push(gateway, 0) // Redis runs this call late, and would reserve its bytes
+						push(gateway, 0) // detects the outage; it is empty because Redis reserves its bytes on resuming
 					}
 					push(measuring, 300)
 					o.pass(time.Second)
