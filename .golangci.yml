@@ -12,6 +12,6 @@ linters:
   exclusions:
     presets: [std-error-handling] # Close, Flush, Remove and printing
 issues:
-  new-from-rev: 5ac9e7e
+  new-from-rev: 039894d
   max-issues-per-linter: 0
   max-same-issues: 0
