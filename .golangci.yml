@@ -4,11 +4,14 @@ run:
   build-tags: [system, long, compat, deploy, django, rust, celery]
 linters:
   default: none
-  enable: [bidichk, copyloopvar, durationcheck, errcheck, ineffassign, makezero, misspell, unconvert]
+  enable: [bidichk, copyloopvar, durationcheck, errcheck, ineffassign, lll, makezero, misspell, unconvert]
   settings:
     errcheck:
       exclude-functions: # an assertion, which returns the error that it expected
         - (*github.com/queengate/queengate/sdk/conformance.session).fail
+    lll:
+      line-length: 140
+      tab-width: 1
   exclusions:
     presets: [std-error-handling] # Close, Flush, Remove and printing
 issues:
