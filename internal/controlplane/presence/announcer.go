@@ -63,6 +63,7 @@ type openCell struct {
 	*cellclient.Cell // nil until its addresses have been resolved
 	addresses        string
 	resolved         time.Time
+	dead             bool
 }
 
 // NewAnnouncer returns an Announcer. It does no I/O.
@@ -162,35 +163,62 @@ func (a *Announcer) writeHeartbeats(ctx context.Context) {
 	}
 }
 
-// round announces to all cells that are not dead. If the control-plane cache has expired, it uses those that it knew.
+// round announces to the cells, and returns the verdicts of those that are not dead. A dead cell can neither stop nor
+// delay a gateway's start.
 func (a *Announcer) round(ctx context.Context, reason lineage.Reason) verdicts {
-	if listed := a.opts.Snapshot().Cells(); len(listed) > 0 {
-		var live []string
-		var resolving sync.WaitGroup
-		for _, c := range listed {
-			if c.Status == "dead" {
-				continue
-			}
-			open := cmp.Or(a.cells[c.Slug], &openCell{})
-			a.cells[c.Slug], live = open, append(live, c.Slug)
-			addresses := cmp.Or(strings.Join(a.opts.Brokers[c.Slug], ","), c.BaseURL)
-			if addresses != open.addresses || strings.Contains(addresses, "dns+") && time.Since(open.resolved) >= resolveInterval {
-				resolving.Go(func() { a.resolve(ctx, open, c.Slug, addresses) })
-			}
-		}
-		resolving.Wait()
-		a.closeCellsExcept(live)
-	}
-	var cells []*cellclient.Cell
+	running := reason == lineage.Running
+	a.updateCells(ctx, running)
+	var live, dead []*cellclient.Cell
 	for _, open := range a.cells {
-		if open.Cell != nil {
-			cells = append(cells, open.Cell)
+		switch {
+		case open.Cell == nil:
+		case open.dead:
+			dead = append(dead, open.Cell)
+		default:
+			live = append(live, open.Cell)
 		}
 	}
 	if a.opts.Tracker.readOnly.Load() {
 		reason = lineage.ReadOnly
 	}
-	return announce(ctx, reason, cells...)
+	var announcing sync.WaitGroup
+	defer announcing.Wait()
+	announcing.Go(func() { announce(ctx, reason, dead...) })
+	return announce(ctx, reason, live...)
+}
+
+// updateCells opens the cells that get announcements, and closes the others. If the control-plane cache has expired, it keeps
+// those that it knew.
+//
+// A running gateway still forwards the requests of clusters on a dead cell, whose brokers would take its silence for an outage.
+func (a *Announcer) updateCells(ctx context.Context, running bool) {
+	snap := a.opts.Snapshot()
+	listed := snap.Cells()
+	if len(listed) == 0 {
+		return
+	}
+	var keep []string
+	var resolving sync.WaitGroup
+	for _, c := range listed {
+		dead := c.Status == "dead"
+		if dead && (!running || !hasClusters(snap, c.Slug)) {
+			continue
+		}
+		open := cmp.Or(a.cells[c.Slug], &openCell{})
+		open.dead = dead
+		a.cells[c.Slug] = open
+		keep = append(keep, c.Slug)
+		addresses := cmp.Or(strings.Join(a.opts.Brokers[c.Slug], ","), c.BaseURL)
+		if addresses != open.addresses || strings.Contains(addresses, "dns+") && time.Since(open.resolved) >= resolveInterval {
+			resolving.Go(func() { a.resolve(ctx, open, c.Slug, addresses) })
+		}
+	}
+	resolving.Wait()
+	a.closeCellsExcept(keep)
+}
+
+func hasClusters(snap *plans.Snapshot, cell string) bool {
+	return slices.ContainsFunc(snap.Clusters(), func(c *plans.Cluster) bool { return c.Cell == cell })
 }
 
 // resolve keeps the known brokers if DNS fails, which the gateway's broker pools report.
