@@ -3,7 +3,7 @@ package kafka
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"log/slog"
@@ -144,20 +144,33 @@ func batchOf(producer int64, attributes int16, count int32, records []byte) []by
 	return b.AppendTo(nil)
 }
 
-func produceFrame(batch []byte) []byte {
-	return frame(&kmsg.ProduceRequest{Version: 8, Acks: -1, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
-	}})
+// produceFrame returns a request with batch i for partition i.
+func produceFrame(batches ...[]byte) []byte {
+	topic := kmsg.ProduceRequestTopic{Topic: "t"}
+	for i, batch := range batches {
+		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{Partition: int32(i), Records: batch})
+	}
+	return frame(&kmsg.ProduceRequest{Version: 8, Acks: -1, Topics: []kmsg.ProduceRequestTopic{topic}})
+}
+
+// produceErrors returns each partition's error in the response to a produceFrame.
+func produceErrors(t *testing.T, response []byte) (errs []error) {
+	t.Helper()
+	resp := kmsg.ProduceResponse{Version: 8}
+	if err := resp.ReadFrom(response); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range resp.Topics[0].Partitions {
+		errs = append(errs, kerr.ErrorForCode(p.ErrorCode))
+	}
+	return errs
 }
 
 // produceOne sends a batch and returns the error of its response.
 func (s *scripted) produceOne(t *testing.T, batch []byte) error {
 	t.Helper()
-	resp := kmsg.ProduceResponse{Version: 8}
-	if err := resp.ReadFrom(s.serve(t, login, produceFrame(batch))[2]); err != nil {
-		t.Fatal(err)
-	}
-	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	responses := s.serve(t, login, produceFrame(batch))
+	return produceErrors(t, responses[2])[0]
 }
 
 // compressed returns data in every form that producers use, by name.
@@ -273,7 +286,7 @@ func TestRequestsWaitOutAnOutage(t *testing.T) {
 			if took := time.Since(c.start); took < want || len(s.pushes) != 1+int(want/outagePause) {
 				t.Errorf("%s: a Produce made %d pushes in %v, want %v", e.Code, len(s.pushes), took, want)
 			}
-			c.start = time.Now()
+			c = &conn{server: &Server{}, session: s, start: time.Now()}
 			if _, r := c.topics(nil); r == nil || time.Since(c.start) != min(want, controlDelay) {
 				t.Errorf("%s: another request got %v after %v", e.Code, r, time.Since(c.start))
 			}
@@ -313,30 +326,22 @@ func TestAWaitingRequestIsDroppedWhenItsClientHangsUp(t *testing.T) {
 	}
 }
 
-func TestRequestsBehindARefusalAreDroppedIfTheirClientHangsUp(t *testing.T) {
+// Otherwise a client that gives up during a pause, and sends its requests again, would have them stored twice.
+func TestOnlyARefusalThatEndsTheConnectionPauses(t *testing.T) {
 	t.Parallel()
-	limited := &wire.Error{Code: wire.RateLimited, RetryAfter: time.Minute}
-	for name, tc := range map[string]struct {
-		refusal     *wire.Error
-		hangUpAfter time.Duration
-		want        error // with which the connection ends
-	}{
-		"the client gives up during the pause": {limited, time.Second, io.EOF},
-		"the client waits for the refusal":     {limited, time.Hour, nil},
-		"the refusal has no pause":             {ErrTooLarge, 0, nil},
-		"the client exits without waiting":     {nil, 0, nil},
+	for code, want := range map[wire.Code]time.Duration{
+		wire.RateLimited: 24 * time.Second, wire.BrokerOverloaded: 24 * time.Second,
+		wire.QuotaExceeded: 0, wire.StorageQuotaExceeded: 0, wire.PayloadTooLarge: 0,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newScripted(tc.refusal)
-			s.topics = `[{"offset":0}]`
-			client, c := s.connect(t), &conn{server: &Server{}, session: s, start: time.Now()}
-			defer time.AfterFunc(tc.hangUpAfter, func() { _ = client.Close() }).Stop()
-			synctest.Wait()
+			s := newScripted(&wire.Error{Code: code, RetryAfter: time.Minute})
+			c := &conn{server: &Server{}, session: s, start: time.Now()}
 			c.produce(&kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{
 				{Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchOf(-1, 0, 1, records("1"))}}},
 			}})
-			if !errors.Is(c.ending, tc.want) {
-				t.Errorf("%s: the connection ends with %v, want %v", name, c.ending, tc.want)
+			paused, ends := time.Since(c.start), c.ending != nil
+			if paused != want || ends != (want > 0) {
+				t.Errorf("%s: paused for %v, want %v; the connection ends: %t", code, paused, want, ends)
 			}
 		})
 	}
@@ -424,13 +429,57 @@ func TestTopicSettings(t *testing.T) {
 	}
 }
 
-func TestNothingIsStoredBehindAFailedIdempotentBatch(t *testing.T) {
+func TestNothingIsStoredAheadOfARetry(t *testing.T) {
 	t.Parallel()
-	for producer, want := range map[int64]int{7: 1, -1: 2} {
-		s, request := newScripted(unavailable), produceFrame(batchOf(producer, 0, 1, records("1")))
-		if responses := s.serve(t, login, request, request); len(s.pushes) != want || len(responses) != 2+want {
-			t.Errorf("producer %d: %d pushes and %d responses, want %d of each", producer, len(s.pushes), len(responses)-2, want)
-		}
+	plain, idempotent := batchOf(-1, 0, 1, records("1")), batchOf(7, 0, 1, records("1"))
+	corrupt, invalid := plain[:len(plain)-1], batchOf(-1, 0, 0, nil)
+	secondGets := func(e *kerr.Error) string { return fmt.Sprintf(`[{"offset":0},{"offset":-1,"code":%d}]`, e.Code) }
+	type errs = []error
+	for name, tc := range map[string]struct {
+		batches [][]byte    // one for each partition
+		refusal *wire.Error // of the whole push
+		results string      // without a refusal
+		want    errs
+		closes  bool
+	}{
+		"success":            {[][]byte{plain}, nil, `[{"offset":0}]`, errs{nil}, false},
+		"a rate":             {[][]byte{plain}, &wire.Error{Code: wire.RateLimited}, "", errs{kerr.NotEnoughReplicas}, true},
+		"an overload":        {[][]byte{plain}, errNoMemory, "", errs{kerr.NotEnoughReplicas}, true},
+		"an outage":          {[][]byte{plain}, unavailable, "", errs{kerr.NotEnoughReplicas}, true},
+		"an unknown outcome": {[][]byte{plain}, nil, "[", errs{kerr.RequestTimedOut}, true},
+		"a corrupt batch":    {[][]byte{plain, corrupt}, nil, `[{"offset":0}]`, errs{nil, kerr.CorruptMessage}, true},
+		"one partition fails": {
+			[][]byte{plain, plain}, nil, secondGets(kerr.NotEnoughReplicas), errs{nil, kerr.NotEnoughReplicas}, true,
+		},
+		"one partition is unknown": {
+			[][]byte{plain, plain}, nil, secondGets(kerr.UnknownTopicOrPartition), errs{nil, kerr.UnknownTopicOrPartition}, true,
+		},
+		"a partition follows a large record": {
+			[][]byte{plain, plain}, ErrTooLarge, "", errs{kerr.MessageTooLarge, kerr.NotEnoughReplicas}, true,
+		},
+		"a large record":   {[][]byte{plain}, ErrTooLarge, "", errs{kerr.MessageTooLarge}, false},
+		"a quota":          {[][]byte{plain}, &wire.Error{Code: wire.QuotaExceeded}, "", errs{kerr.PolicyViolation}, false},
+		"a missing scope":  {[][]byte{plain}, &wire.Error{Code: wire.Forbidden}, "", errs{kerr.TopicAuthorizationFailed}, false},
+		"an invalid batch": {[][]byte{plain, invalid}, nil, `[{"offset":0}]`, errs{nil, kerr.InvalidRecord}, false},
+
+		"idempotent, an outage":      {[][]byte{idempotent}, unavailable, "", errs{kerr.NotEnoughReplicas}, true},
+		"idempotent, a large record": {[][]byte{idempotent}, ErrTooLarge, "", errs{kerr.MessageTooLarge}, true},
+		"idempotent, a duplicate": {
+			[][]byte{idempotent, idempotent}, nil, secondGets(kerr.DuplicateSequenceNumber), errs{nil, kerr.DuplicateSequenceNumber}, false,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScripted(tc.refusal)
+			s.topics = tc.results
+			request := produceFrame(tc.batches...)
+			responses := s.serve(t, login, request, request)[2:]
+			if closed := len(responses) == 1; closed != tc.closes {
+				t.Fatalf("%d responses to two requests; want the connection closed after the first: %t", len(responses), tc.closes)
+			}
+			if got := produceErrors(t, responses[0]); !slices.Equal(got, tc.want) {
+				t.Errorf("the errors are %v, want %v", got, tc.want)
+			}
+		})
 	}
 }
 

@@ -37,7 +37,7 @@ const (
 	noTransactions = "Queengate does not support Kafka transactions: remove transactional.id"
 )
 
-var errFailedBatch = errors.New("a batch of an idempotent producer, or one with acks=0, was not stored")
+var errFailedBatch = errors.New("a batch failed; the requests behind it are discarded so that they cannot overtake it")
 
 // initProducerID stores nothing: the id only makes the producer's transaction ids unique.
 func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest) kmsg.Response {
@@ -97,9 +97,7 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 		}
 	}
 	for _, b := range all {
-		// Closing takes the place of Kafka's sequence check: the batches behind a failed one are never stored ahead of it. It is
-		// also how a client with acks=0 learns of a failure.
-		if b.failed() && (b.ProducerID >= 0 || req.Acks == 0) {
+		if b.closesConnection(req.Acks) {
 			c.ending = cmp.Or(c.ending, errFailedBatch)
 		}
 	}
@@ -183,7 +181,7 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _
 	}
 	// Many clients retry only a few times, so part of the wait is spent here.
 	paused := max(0, min(r.RetryAfter, time.Until(deadline)))
-	c.delayRequest(paused)
+	c.pause(paused)
 	return r.throttle(paused), r
 }
 
@@ -228,6 +226,17 @@ func (c *conn) attempt(batches []*batch, deadline time.Time) (debt time.Duration
 // failed reports whether the batch's last result was an error. Clients read DUPLICATE_SEQUENCE_NUMBER as stored.
 func (b *batch) failed() bool {
 	return b.out.ErrorCode != 0 && b.out.ErrorCode != kerr.DuplicateSequenceNumber.Code
+}
+
+// closesConnection reports whether the batch has failed in a way that forbids reading the requests behind it. They would be stored
+// ahead of its retry. For an idempotent producer, closing after any error replaces Kafka's sequence check. With acks=0, it is the
+// only report of an error.
+func (b *batch) closesConnection(acks int16) bool {
+	if !b.failed() {
+		return false
+	}
+	retriable := kerr.IsRetriable(kerr.ErrorForCode(b.out.ErrorCode))
+	return retriable || b.ProducerID >= 0 || acks == 0
 }
 
 // reportTooLarge records a request that is too large to be read, so that the tenant can look the refusal up.

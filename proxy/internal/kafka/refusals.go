@@ -94,17 +94,12 @@ func (c *conn) awaitRecovery(r *refusal, deadline time.Time) bool {
 	if r == nil || !slices.Contains(outages, r.Code) || r.Outcome == wire.OutcomeUnknown || c.ending != nil || time.Until(deadline) < outagePause {
 		return false
 	}
-	c.delayRequest(outagePause)
-	return c.ending == nil && !c.gatewayDrains()
-}
-
-// delayRequest pauses the current request, and ends the connection if its client has hung up meanwhile. Such a client sends
-// this request and those behind it again, without idempotence or under a new epoch, so deduplication cannot match them.
-func (c *conn) delayRequest(d time.Duration) {
-	c.pause(d)
-	if d > 0 && !c.unacked && netconn.HungUp(c.session) {
-		c.ending = cmp.Or(c.ending, io.EOF)
+	c.pause(outagePause)
+	// A client that has hung up sends the request again, without idempotence or under a new epoch, so deduplication cannot match it.
+	if !c.unacked && netconn.HungUp(c.session) {
+		c.ending = io.EOF
 	}
+	return c.ending == nil && !c.gatewayDrains()
 }
 
 var outages = []wire.Code{wire.BadGateway, wire.BrokerUnavailable, wire.DatabaseUnavailable, wire.Draining, wire.ClusterMoving}
