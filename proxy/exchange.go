@@ -104,15 +104,19 @@ type exchange struct {
 	bytesIn int
 	cause   error // behind a 5xx or a degraded response, for the log
 
-	// What a refusal costs, and its delay; see refusal.go.
+	// What a refusal costs, and its delay; see refusalbudget.go and refusal.go.
 	paced       bool              // refuse charges the budget; false for a schedule's tick and for the calls of a Kafka request
 	authorized  bool              // checkAccess has passed
 	waitsItself bool              // its client is an SDK that pauses after this refusal
 	firstOnConn bool              // the connection was opened for it
+	wasRefused  bool              // the connection has had a refusal
 	pause       time.Duration     // since the connection's last response
 	finished    time.Time         // when it was answered
 	held        time.Duration     // the delay that holdRefusal has yet to spend
 	heldBy      *capacity.Cluster // counts that delay against MaxHeldRefusals
+
+	// restate rewrites the times in a held refusal, for a delay that ended early.
+	restate func(spent time.Duration)
 
 	refused      bool // even if the status does not say so
 	unconfirmed  bool // it may or may not have stored its messages
@@ -122,8 +126,8 @@ type exchange struct {
 
 // beginExchange resets the connection's exchange for a new request.
 func (c *clientConn) beginExchange() {
-	now, last := time.Now(), c.ex.finished
-	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client, firstOnConn: last.IsZero()}
+	now, last, wasRefused := time.Now(), c.ex.finished, c.ex.wasRefused
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client, firstOnConn: last.IsZero(), wasRefused: wasRefused}
 	if !last.IsZero() {
 		c.ex.pause = now.Sub(last)
 	}

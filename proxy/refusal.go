@@ -8,7 +8,6 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -23,9 +22,6 @@ import (
 // headerDelayed gives the milliseconds for which a refusal was delayed because its budget was used up.
 const headerDelayed = "X-Queen-Refusal-Delay"
 
-// longestHolds is the longest delay, as a multiple of Config.RefusalHold.
-const longestHolds = int(fair.MaxRefusalDelay / time.Second)
-
 // refuse responds with e and finishes the exchange.
 func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
@@ -37,11 +33,23 @@ func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error)
 	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || ex.throttled {
 		least = g.cfg.RefusalHold // Queen's clients poll again immediately after any 4xx
 	}
-	if g.reserveHold(ex, max(paced, least)) {
-		e = later(e, &ex.report, ex.held)
-		markDelayed(&ctx.Response.Header, paced)
+	if !g.reserveHold(ex, max(paced, least)) {
+		g.writeRefusal(ctx, c, e)
+		return
 	}
-	g.writeRefusal(ctx, c, e)
+
+	ex.reportLimitOf(e)
+	report := ex.report
+	markDelayed(&ctx.Response.Header, paced)
+	g.writeRefusal(ctx, c, later(e, &ex.report, ex.held))
+	if ex.endsEmpty(e) {
+		return
+	}
+	ex.restate = func(spent time.Duration) {
+		ex.report = report
+		markDelayed(&ctx.Response.Header, min(paced, spent))
+		g.renderRefusal(ctx, ex, later(e, &ex.report, spent))
+	}
 }
 
 // retryTime returns how long a refusal tells its client to wait, or zero if it does not.
@@ -50,61 +58,6 @@ func retryTime(code wire.Code, retryAfter time.Duration) time.Duration {
 		return 0
 	}
 	return cmp.Or(retryAfter, time.Second)
-}
-
-// chargeRefusal charges a refusal to its cluster or, without one, to its client's address. It returns the delay.
-//
-// A connection that has paused for a second per unit of cost is not flooding, so its refusal is free. The delay ends before
-// retryAfter does, so a client that obeys Retry-After loses no time.
-func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryAfter time.Duration) time.Duration {
-	cost := fair.RefusalCost(min(int64(bodyBytes), g.cfg.MaxBodyBytes), closes || ex.firstOnConn)
-	longest := time.Duration(longestHolds) * min(g.cfg.RefusalHold, time.Duration(cost)*g.cfg.RefusalHold-ex.pause)
-	switch {
-	case longest <= 0:
-		return 0
-	case retryAfter > time.Second: // the header has whole seconds, and at least one of them must remain
-		longest = min(longest, (retryAfter - 1).Truncate(time.Second))
-	case retryAfter > 0:
-		longest = min(longest, retryAfter)
-	}
-	if ex.waitsItself {
-		longest = min(longest, maxSDKDelay)
-	}
-	var delay time.Duration
-	if ex.belongsToCluster() {
-		delay = g.gate.DelayRefusal(ex.cluster, cost, longest, time.Now())
-	} else {
-		delay = min(longest, g.addressRefusals.Of(ex.client.Addr).Charge(cost, fair.RefusalRate, time.Now()))
-	}
-	if retryAfter > time.Second && !ex.waitsItself && delay+wholeSeconds(retryAfter-delay) > wholeSeconds(retryAfter) {
-		return delay.Truncate(time.Second) // otherwise the header, which is rounded up, would add to the wait
-	}
-	return delay
-}
-
-func wholeSeconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
-
-// maxSDKDelay bounds the delay of a refusal after which the SDK pauses anyway. An SDK has 128 requests in flight, so longer delays
-// would hold up its other calls. This one still slows an application that has turned retries off and loops.
-const maxSDKDelay = 100 * time.Millisecond
-
-var sdkAgent = []byte("queengate-")
-
-func waitsItself(ctx *fasthttp.RequestCtx, status int) bool {
-	return (status == fasthttp.StatusTooManyRequests || status >= 500) && bytes.Contains(ctx.Request.Header.UserAgent(), sdkAgent)
-}
-
-// belongsToCluster reports whether the request has a credential of the cluster that it names. Nobody else may spend its budget.
-func (ex *exchange) belongsToCluster() bool {
-	return ex.cluster != nil && (ex.authorized || ex.principal.Key != nil && ex.principal.Key.Cluster.ID == ex.cluster.ID)
-}
-
-// overBudget reports whether the next refusal of the request's cluster or address would be delayed.
-func (g *Gateway) overBudget(ex *exchange) bool {
-	if !ex.belongsToCluster() {
-		return g.addressRefusals.Of(ex.client.Addr).InDebt(ex.start)
-	}
-	return !g.gate.BodyRefusalAllowed(ex.cluster, ex.start)
 }
 
 func markDelayed(h *fasthttp.ResponseHeader, delay time.Duration) {
@@ -122,19 +75,34 @@ func (g *Gateway) paceErrorResponse(ctx *fasthttp.RequestCtx, ex *exchange) {
 	}
 	r := &ctx.Response
 	ex.waitsItself = waitsItself(ctx, r.StatusCode())
-	before, rest, _ := bytes.Cut(r.Body(), retryAfterMember)
-	after := bytes.TrimLeft(rest, "0123456789")
-	millis, _ := strconv.Atoi(string(rest[:len(rest)-len(after)])) // zero without the member
-	retryAfter := time.Duration(millis) * time.Millisecond
+	_, retryAfter, _ := cutRetryAfter(r.Body())
 	delay := g.chargeRefusal(ex, ex.bytesIn, false, retryAfter)
 	if !g.reserveHold(ex, delay) {
 		return
 	}
-	if markDelayed(&r.Header, delay); retryAfter > 0 {
-		left := max(1, (retryAfter - delay).Milliseconds())
-		r.Header.Set(wire.HeaderRetryAfter, strconv.FormatInt((left+999)/1000, 10))
-		r.SetBodyRaw(bytes.Join([][]byte{before, retryAfterMember, strconv.AppendInt(nil, left, 10), after}, nil))
+	ex.restate = func(spent time.Duration) {
+		markDelayed(&r.Header, spent)
+		if retryAfter > 0 {
+			setRetryAfter(r, retryAfter-spent)
+		}
 	}
+	ex.restate(delay)
+}
+
+// cutRetryAfter splits an error body at its member retry_after_ms. Without that member, wait is zero.
+func cutRetryAfter(body []byte) (before []byte, wait time.Duration, after []byte) {
+	before, rest, _ := bytes.Cut(body, retryAfterMember)
+	after = bytes.TrimLeft(rest, "0123456789")
+	millis, _ := strconv.Atoi(string(rest[:len(rest)-len(after)]))
+	return before, time.Duration(millis) * time.Millisecond, after
+}
+
+// setRetryAfter replaces the wait in the header and the body of an error response.
+func setRetryAfter(r *fasthttp.Response, wait time.Duration) {
+	before, _, after := cutRetryAfter(r.Body())
+	millis := max(1, wait.Milliseconds())
+	r.Header.Set(wire.HeaderRetryAfter, strconv.FormatInt((millis+999)/1000, 10))
+	r.SetBodyRaw(bytes.Join([][]byte{before, retryAfterMember, strconv.AppendInt(nil, millis, 10), after}, nil))
 }
 
 // reserveHold sets the delay that holdRefusal will spend. It reports false if there is none, or if MaxHeldRefusals of the
@@ -143,8 +111,9 @@ func (g *Gateway) reserveHold(ex *exchange, delay time.Duration) bool {
 	if delay <= 0 || ex.held > 0 {
 		return false
 	}
-	if ex.heldBy = &g.mountLoad; ex.belongsToCluster() {
-		ex.heldBy = ex.load
+	ex.heldBy = &g.mountLoad
+	if cluster := g.clusterOfCredential(ex); cluster != nil {
+		ex.heldBy = g.loads.Cluster(cluster.ID)
 	}
 	if ex.heldBy.HeldRefusals.Add(1) > int64(g.cfg.MaxHeldRefusals) {
 		ex.heldBy.HeldRefusals.Add(-1)
@@ -161,12 +130,16 @@ func (g *Gateway) holdRefusal(c *clientConn) {
 		return
 	}
 	g.heldRefusals.Add(1)
+	began := time.Now()
 	gone := make(chan struct{})
 	stop := c.WatchHangUp(func() { close(gone) })
 	select {
 	case <-time.After(ex.held):
 	case <-gone:
 	case <-g.parked.Draining():
+		if ex.restate != nil {
+			ex.restate(time.Since(began))
+		}
 	}
 	stop()
 	g.heldRefusals.Add(-1)
@@ -192,11 +165,7 @@ func later(e *wire.Error, r *quota.Report, after time.Duration) *wire.Error {
 func (g *Gateway) writeRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
 	status := e.Code.Status()
-	if l := e.Limit; l != nil && ex.report.Name != l.Name {
-		ex.report = quota.Report{
-			Name: l.Name, Limit: l.Limit, Remaining: l.Limit - l.Used, Reset: time.Duration(l.ResetSeconds * float64(time.Second)),
-		}
-	}
+	ex.reportLimitOf(e)
 	if e.Close {
 		c.LingerOnClose()
 	}
@@ -209,10 +178,8 @@ func (g *Gateway) writeRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.
 	if ex.cause == nil && status >= 500 {
 		ex.cause = e.Unwrap()
 	}
-	setLimitHeaders(&ctx.Response.Header, &ex.report)
 	ex.setTraceHeader(&ctx.Response.Header)
-	httpkit.WriteError(ctx, e, ex.id)
-	g.linkError(&ctx.Response)
+	g.renderRefusal(ctx, ex, e)
 	limit := ""
 	if e.Limit != nil {
 		limit = e.Limit.Name
@@ -221,6 +188,22 @@ func (g *Gateway) writeRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.
 		g.metrics.retryAfter.Observe(float64(s))
 	}
 	g.finish(ex, status, e.Code, limit, len(ctx.Response.Body()))
+}
+
+// reportLimitOf makes the exchange's report describe the limit that e names, if any.
+func (ex *exchange) reportLimitOf(e *wire.Error) {
+	if l := e.Limit; l != nil && ex.report.Name != l.Name {
+		ex.report = quota.Report{
+			Name: l.Name, Limit: l.Limit, Remaining: l.Limit - l.Used, Reset: time.Duration(l.ResetSeconds * float64(time.Second)),
+		}
+	}
+}
+
+// renderRefusal sets the status, the headers and the body of a refusal.
+func (g *Gateway) renderRefusal(ctx *fasthttp.RequestCtx, ex *exchange, e *wire.Error) {
+	setLimitHeaders(&ctx.Response.Header, &ex.report)
+	httpkit.WriteError(ctx, e, ex.id)
+	g.linkError(&ctx.Response)
 }
 
 // closing returns e as an error whose response closes the connection.

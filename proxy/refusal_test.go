@@ -20,6 +20,7 @@ import (
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -31,7 +32,10 @@ func (w *world) spendBudget() {
 }
 
 func (w *world) spendAddressBudget() {
-	w.gateway.addressRefusals.Of(netip.MustParseAddr("127.0.0.1")).Charge(2*fair.RefusalBurst, fair.RefusalRate, time.Now().Add(time.Hour))
+	for _, kind := range []edge.RequestKind{{}, {Mount: true}, {Authorization: true}, {Mount: true, Authorization: true}} {
+		budget := w.gateway.addressRefusals.Of(netip.MustParseAddr("127.0.0.1"), kind)
+		budget.Charge(2*fair.RefusalBurst, fair.RefusalRate, time.Now().Add(time.Hour))
+	}
 }
 
 func (r reply) delay() time.Duration {
@@ -56,7 +60,7 @@ func TestEveryKindOfRefusalIsDelayedBeyondItsBudget(t *testing.T) {
 		"suspended":      {func(w *world) { w.cluster.Status = plans.Suspended }, push, 403, false},
 		"paused":         {func(w *world) { w.cluster.Status = plans.Paused }, push, 429, false},
 		"broker":         {nil, push, 503, false},
-		"unknown route":  {nil, func(w *world) string { return w.head("GET", "/api/v1/absent") }, 404, true},
+		"unknown route":  {nil, func(w *world) string { return w.head("GET", "/api/v1/absent") }, 404, false},
 		"no key":         {nil, func(*world) string { return "GET /api/v1/resources/queues HTTP/1.1\r\nHost: localhost\r\n\r\n" }, 401, true},
 		"mount":          {nil, func(*world) string { return "GET /mounted/ HTTP/1.1\r\nHost: localhost\r\n\r\n" }, 404, true},
 	} {
@@ -64,7 +68,7 @@ func TestEveryKindOfRefusalIsDelayedBeyondItsBudget(t *testing.T) {
 			t.Parallel()
 			hold := 5 * time.Millisecond
 			if c.status == 429 || c.status == 503 {
-				hold = time.Second / 4 // their Retry-After allows only whole seconds
+				hold = time.Second // their Retry-After allows only whole seconds
 			}
 			w := setup(t, options{
 				config: holding(hold), facts: c.facts, mounts: []Mount{{Prefix: "/mounted/", Handler: http.NotFoundHandler()}},
@@ -108,20 +112,21 @@ func TestLongestDelayOfARefusal(t *testing.T) {
 	const large, ms = 1 << 20, time.Millisecond
 	for name, c := range map[string]struct {
 		bytes                   int
-		newConn                 bool
+		newConn, first          bool
 		pause, retryAfter, want time.Duration
 	}{
 		"no pause":                           {want: fair.MaxRefusalDelay},
 		"a large body after a pause":         {bytes: large, pause: time.Second, want: fair.MaxRefusalDelay},
-		"a new connection":                   {newConn: true, want: fair.MaxRefusalDelay},
+		"a new connection":                   {newConn: true, first: true, want: time.Second},
+		"an old connection's first refusal":  {bytes: large, first: true, want: time.Second},
 		"a retry a fifth early":              {pause: 800 * ms, want: 800 * ms},
 		"after a second's pause":             {pause: time.Second, retryAfter: time.Second},
 		"tokens arrive soon":                 {bytes: large, retryAfter: 50 * ms, want: 50 * ms},
 		"Retry-After keeps its last second":  {bytes: large, retryAfter: 3 * time.Second, want: 2 * time.Second},
 		"Retry-After has a part of a second": {bytes: large, retryAfter: 2500 * ms, want: 2 * time.Second},
 	} {
-		ex := &exchange{cluster: w.cluster, authorized: true, firstOnConn: c.newConn, pause: c.pause}
 		for range 100 { // long delays are random
+			ex := &exchange{cluster: w.cluster, authorized: true, firstOnConn: c.newConn, wasRefused: !c.first, pause: c.pause}
 			if got := w.gateway.chargeRefusal(ex, c.bytes, false, c.retryAfter); got > c.want || got < min(c.want, time.Second) {
 				t.Fatalf("%s: delay %v, want up to %v", name, got, c.want)
 			}
@@ -134,9 +139,11 @@ func TestADelayAddsNothingToTheRetryAfterHeader(t *testing.T) {
 	w := setup(t, options{config: holding(time.Second)})
 	w.spendBudget()
 	for wait := 1010 * time.Millisecond; wait < 6*time.Second; wait += 10 * time.Millisecond {
-		delay := w.gateway.chargeRefusal(&exchange{cluster: w.cluster, authorized: true, firstOnConn: true}, 0, false, wait)
-		if total := delay + wholeSeconds(wait-delay); delay < time.Second || total < wait || total > wholeSeconds(wait) {
-			t.Fatalf("a wait of %v takes %v after a delay of %v", wait, total, delay)
+		for _, wasRefused := range []bool{false, true} {
+			delay := w.gateway.chargeRefusal(&exchange{cluster: w.cluster, authorized: true, wasRefused: wasRefused}, 0, false, wait)
+			if total := delay + wholeSeconds(wait-delay); delay < time.Second || total < wait || total > wholeSeconds(wait) {
+				t.Fatalf("a wait of %v takes %v after a delay of %v", wait, total, delay)
+			}
 		}
 	}
 }
@@ -188,6 +195,56 @@ func TestAHeldRefusalBlocksNothingElse(t *testing.T) {
 	}
 	if !hold(w.other) {
 		t.Error("one cluster has used up another's MaxHeldRefusals")
+	}
+}
+
+func TestARefusalThatAShutdownReleasesHasATrueRetryAfter(t *testing.T) {
+	t.Parallel()
+	const wait = 1000 * time.Hour // longer than the delay, of which the shutdown leaves hours
+	for name, facts := range map[string]func(*world){
+		"broker": nil,
+		"gateway": func(w *world) {
+			w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(1/wait.Seconds()), one(1.0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := setup(t, options{config: holding(time.Hour), facts: facts, broker: func(ctx *fasthttp.RequestCtx) {
+				if name == "gateway" {
+					ctx.SetStatusCode(201)
+					return
+				}
+				httpkit.WriteError(ctx, &wire.Error{Code: wire.BrokerOverloaded, RetryAfter: wait}, "id")
+			}})
+			w.ask(w.push(aPush))
+			waitOf := func(r reply) (header, body, reset time.Duration) {
+				var e struct {
+					Millis int64 `json:"retry_after_ms"`
+					Limit  struct {
+						Reset float64 `json:"reset_s"`
+					}
+				}
+				seconds, err := strconv.Atoi(r.Header.Get("Retry-After"))
+				if err != nil || json.Unmarshal([]byte(r.body), &e) != nil {
+					t.Fatalf("got %d %v %s", r.StatusCode, r.Header, r.body)
+				}
+				return time.Duration(seconds) * time.Second, time.Duration(e.Millis) * time.Millisecond, time.Duration(e.Limit.Reset * 1e9)
+			}
+			begin := time.Now()
+			_, want, wantReset := waitOf(w.ask(w.push(aPush)))
+
+			w.spendBudget()
+			c := w.dial()
+			c.send(w.push(aPush))
+			testkit.Eventually(t, testkit.Patience, "the held refusal", func() bool { return w.gateway.heldRefusals.Load() == 1 })
+			w.stop()
+			released := c.read()
+			passed := time.Since(begin) + 2*time.Millisecond // with rounding
+			header, body, reset := waitOf(released)
+			if body < want-passed || header < body || reset < wantReset-passed || released.delay() > passed {
+				t.Errorf("after %v of %v: got %v %s", passed, want, released.Header, released.body)
+			}
+		})
 	}
 }
 

@@ -38,12 +38,12 @@ func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
 //
 // Deprecated: Use DelayRefusal, which covers every refusal.
 func (g *Gate) ForbiddenPause(c *plans.Cluster, bodyBytes int64, now time.Time) time.Duration {
-	return g.DelayRefusal(c, fair.RefusalCost(bodyBytes, false), time.Second, now)
+	return g.DelayRefusal(c, fair.RefusalCost(bodyBytes), time.Second, now)
 }
 
 // BodyRefused charges the budget of refusals for a body that the caller has refused.
 //
 // Deprecated: Use DelayRefusal, which covers every refusal.
 func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
-	g.DelayRefusal(c, fair.RefusalCost(0, true), 0, now)
+	g.DelayRefusal(c, fair.RefusalCost(0)+fair.ConnectionCost, 0, now)
 }

@@ -18,17 +18,19 @@ const (
 	// releaseStep groups the ends of long delays, because waking an idle process costs more than a refusal.
 	releaseStep = 25 * time.Millisecond
 
-	connectionCost = 10       // of a TLS handshake
-	bytesPerUnit   = 32 << 10 // read and scanned
+	// ConnectionCost is the cost of a TLS handshake.
+	ConnectionCost = 10
+	// RefusalUnitBytes is how much of a body can be read and scanned for one unit. A refusal with a shorter body is small.
+	RefusalUnitBytes = 32 << 10
 )
 
-// RefusalCost returns the units of a refusal with a body of the given size. handshake says that it has cost a connection.
-func RefusalCost(bodyBytes int64, handshake bool) int64 {
-	cost := 1 + bodyBytes/bytesPerUnit
-	if handshake {
-		cost += connectionCost
-	}
-	return cost
+// RefusalCost returns the units of a refusal with a body of the given size, without those of a connection.
+func RefusalCost(bodyBytes int64) int64 { return 1 + bodyBytes/RefusalUnitBytes }
+
+// OpenedConnectionCost returns the units of a connection that the client opened, under a plan with the given request rate.
+// A connection for every request at that rate takes at most RefusalRate.
+func OpenedConnectionCost(requestsPerSecond float64) int64 {
+	return int64(min(ConnectionCost, RefusalRate/requestsPerSecond))
 }
 
 // RefusalBudget is a token bucket for the refused requests of one cluster or client address. It may go into debt, which

@@ -38,6 +38,7 @@ func (w *world) addFloodCases(g *group) {
 		{"15mb", "pushes of 15 MB on 16 connections", flood{Conns: 16, Bytes: 15_000_000}},
 		{"nethttp", "small pushes from net/http on 500 connections", flood{Conns: 500, Client: "net/http"}},
 		{"reconnect", "small pushes from 64 clients that connect for each", flood{Conns: 64, Reconnect: true}},
+		{"reconnect-500", "small pushes from 500 clients that connect for each", flood{Conns: 500, Reconnect: true}},
 		{"revoked", "small pushes with an unknown key on 500 connections", flood{Conns: 500, Key: "qk_live_revoked"}},
 		{"kafka", "Kafka producers on 500 connections that ignore throttling", flood{Conns: 500, Client: "kafka"}},
 		{"kafka-large", "Kafka producers on 64 connections with a record of 1 MB", flood{Conns: 64, Client: "kafka", Bytes: 1_000_000}},

@@ -27,6 +27,7 @@ type Cluster struct {
 	Cell         *Cell
 	Conns        atomic.Int64 // open connections
 	HeldRefusals atomic.Int64 // refusals that are being delayed
+	Refusals     RefusalRate
 	Dashboard    DashboardBudget
 	ScopedTokens ScopedTokenBudget
 	Demand       *demand.Tracker
