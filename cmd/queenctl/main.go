@@ -153,8 +153,8 @@ func explainNegativeArgument(_ *cobra.Command, err error) error {
 
 // interruptible is for commands that have something to report when they are interrupted. A second signal ends the process,
 // unless it comes at once: wrappers such as npm and timeout can deliver one signal twice.
-func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+func interruptible(ctx context.Context, extra ...os.Signal) (context.Context, context.CancelFunc) {
+	ctx, stop := signal.NotifyContext(ctx, append(extra, os.Interrupt, syscall.SIGTERM)...)
 	context.AfterFunc(ctx, func() { time.AfterFunc(time.Second, stop) })
 	return ctx, stop
 }

@@ -7,7 +7,9 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,20 +21,21 @@ import (
 const workHelp = `Run a command, or post to a web application, for each job of a queue.
 
 The payload is the command's standard input or the request's body. The variables QUEENCTL_JOB_ID, _QUEUE, _PARTITION,
-_ATTEMPT and _HEADERS, or the headers X-Queen-Job-Id and so on, describe the job.
+_ATTEMPT, _FAILURES, _LAST_ATTEMPT and _HEADERS, or the headers X-Queen-Job-Id and so on, describe the job.
 
   The job                       Exit status   Response
-  is completed                  0             2xx
+  is completed                  0             the status of --expect, or else any 2xx
   becomes a dead letter         65            422
   runs later, using no retry    75            429 or 503 with Retry-After
   fails, and is retried         any other     any other
 
-Ctrl-C or SIGTERM lets the running jobs finish.`
+Ctrl-C, SIGTERM or SIGQUIT lets the running jobs finish.`
 
 // workFlags is the command line of queenctl work.
 type workFlags struct {
 	worker.Options
 	post    string
+	expect  int
 	headers []string // as given: headers, and @FILE
 
 	endpoint *url.URL
@@ -46,9 +49,10 @@ func (a *app) workCommand() *cobra.Command {
 		func(ctx context.Context, c *client.Client, args []string) error { return a.work(ctx, c, w, args) }, a.queueNames())
 	cmd.Long, cmd.Args = workHelp, w.check
 	cmd.Example = `  queenctl work thumbnails --concurrency 4 -- ./resize.sh
-  queenctl work mail --concurrency 16 --post http://127.0.0.1:3000/jobs`
+  queenctl work mail --concurrency 16 --post http://127.0.0.1:3000/jobs --expect 204`
 	f := cmd.Flags()
 	f.StringVar(&w.post, "post", "", "post each job to this `URL` instead of running a command")
+	f.Var(parsed(&w.expect, parseSuccessStatus), "expect", "the only `status` that completes a posted job, such as 204 (default: any 2xx)")
 	f.StringArrayVar(&w.headers, "header", nil, "add a `header` such as 'Name: value' to each POST, or those in @FILE; repeatable")
 	f.Var(parsed(&w.Concurrency, parsePositive), "concurrency", "`number` of jobs that run at once (default 1)")
 	f.StringVar(&w.Group, "group", "", "`name` of the consumer group (default: the default group)")
@@ -70,6 +74,14 @@ func (w *workFlags) setStart(text string) (err error) {
 	return nil
 }
 
+func parseSuccessStatus(text string) (int, error) {
+	status, err := strconv.Atoi(text)
+	if err != nil || status/100 != 2 {
+		return 0, errors.New("want a status from 200 to 299, such as 204")
+	}
+	return status, nil
+}
+
 // check validates the command line. --post and --header are parsed here because a flag's own error would print its value.
 func (w *workFlags) check(cmd *cobra.Command, args []string) (err error) {
 	switch dash := cmd.ArgsLenAtDash(); {
@@ -85,6 +97,8 @@ func (w *workFlags) check(cmd *cobra.Command, args []string) (err error) {
 		return errors.New("--start needs --group: the default group always starts at the oldest job")
 	case w.post == "" && len(w.headers) > 0:
 		return errors.New("--header needs --post")
+	case w.post == "" && w.expect != 0:
+		return errors.New("--expect needs --post")
 	case w.post == "":
 		return nil
 	}
@@ -137,10 +151,11 @@ func (a *app) work(ctx context.Context, c *client.Client, w *workFlags, args []s
 	if w.Group != "" && w.SubscriptionMode == "" && w.SubscriptionFrom.IsZero() {
 		w.Log.Info("--start is not set; if this group is new, it skips the existing jobs", "group", w.Group)
 	}
-	ctx, stop := interruptible(ctx)
+	ctx, stop := interruptible(ctx, syscall.SIGQUIT) // the stop signal of the official PHP-FPM images
 	defer stop()
 	if w.endpoint != nil {
-		return worker.Run(ctx, c, worker.NewEndpoint(w.endpoint, w.header, newTransport().DialContext, w.Log), w.Options)
+		o := worker.EndpointOptions{URL: w.endpoint, Header: w.header, Expect: w.expect, Dial: newTransport().DialContext, Log: w.Log}
+		return worker.Run(ctx, c, worker.NewEndpoint(o), w.Options)
 	}
 	return worker.Run(ctx, c, worker.NewCommand(args[1:], a.stdout, a.stderr), w.Options)
 }

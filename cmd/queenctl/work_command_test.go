@@ -26,10 +26,12 @@ func (w *workTest) pushAwkwardJobs() {
 	w.pushItem(client.Item{Partition: "p 1", TransactionID: "bare"})
 }
 
-// awkwardJobsSeen has a line for each of those jobs: id, queue, partition, attempt, headers, traceparent and payload.
-const awkwardJobsSeen = awkwardID + `|jobs|p 1|1|{"ld_preload":"a\n\u0000<é","traceparent":"` + validParent + `"}|` + validParent + `|` + exactPayload + `
-invalid|jobs|p 1|1|{"traceparent":"` + validParent + `\n"}||null
-bare|jobs|p 1|1|{}||null
+// awkwardJobsSeen has a line for each of those jobs: id, queue, partition, attempt, failures, last attempt, headers,
+// traceparent and payload.
+const awkwardJobsSeen = awkwardID + `|jobs|p 1|1|0|false|{"ld_preload":"a\n\u0000<é","traceparent":"` + validParent + `"}|` +
+	validParent + `|` + exactPayload + `
+invalid|jobs|p 1|1|0|false|{"traceparent":"` + validParent + `\n"}||null
+bare|jobs|p 1|1|0|false|{}||null
 `
 
 func TestWorkCommandGetsItsJob(t *testing.T) {
@@ -38,7 +40,7 @@ func TestWorkCommandGetsItsJob(t *testing.T) {
 	w.env["TRACEPARENT"] = "of the worker"
 	w.pushAwkwardJobs()
 	w.write("job.sh", `printf '%s|' "$QUEENCTL_JOB_ID" "$QUEENCTL_JOB_QUEUE" "$QUEENCTL_JOB_PARTITION" "$QUEENCTL_JOB_ATTEMPT" \
-			"$QUEENCTL_JOB_HEADERS" "$TRACEPARENT" >> seen
+			"$QUEENCTL_JOB_FAILURES" "$QUEENCTL_JOB_LAST_ATTEMPT" "$QUEENCTL_JOB_HEADERS" "$TRACEPARENT" >> seen
 		cat >> seen; echo >> seen
 		echo "arguments: $# $*"; echo "to stderr" >&2`)
 	p := w.work("--", "sh", "job.sh", "--json", "$HOME *")

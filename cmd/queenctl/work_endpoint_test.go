@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -64,7 +65,7 @@ func TestWorkEndpointGetsItsJob(t *testing.T) {
 	w.write("headers", "Authorization: Bearer s3cret==\r\n\r\nHost: app.test\r\n")
 	var seen requestLog
 	p := w.workEndpoint(func(_ http.ResponseWriter, r *http.Request) {
-		for _, name := range []string{"Id", "Queue", "Partition", "Attempt", "Headers"} {
+		for _, name := range []string{"Id", "Queue", "Partition", "Attempt", "Failures", "Last-Attempt", "Headers"} {
 			raw := r.Header.Get("X-Queen-Job-" + name)
 			value, err := url.PathUnescape(raw)
 			if asForm, _ := url.QueryUnescape(raw); err != nil || asForm != value {
@@ -94,13 +95,16 @@ func TestWorkEndpointResults(t *testing.T) {
 	var seen requestLog
 	began := time.Now()
 	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodHead {
+			return
+		}
 		var status int
 		code, kind, _ := strings.Cut(seen.add(r), "-")
 		_, _ = fmt.Sscan(code, &status)
 		if after := map[string]string{"seconds": "600", "date": began.Add(11 * time.Minute).UTC().Format(http.TimeFormat), "nonsense": "NaN"}[kind]; after != "" {
 			rw.Header().Set("Retry-After", after)
 		}
-		rw.Header().Set("Location", "/elsewhere")
+		rw.Header().Set("Location", "https://ann:secret@app.test/login?token=secret")
 		if kind == "cut" {
 			rw.Header().Set("Content-Length", "1000")
 		}
@@ -113,11 +117,12 @@ func TestWorkEndpointResults(t *testing.T) {
 	defer p.watchMemory()()
 	w.push("204", "422", "500", "307", "429", "503", "429-seconds", "503-date", "503-nonsense", "500-seconds", "200-cut", "422-flood")
 
-	runs := map[string]int{"204": 1, "422": 1, "422-flood": 1, "429-seconds": 1, "503-date": 1, "200-cut": 2}
-	for _, id := range []string{"500", "307", "429", "503", "503-nonsense", "500-seconds"} {
+	runs := map[string]int{"204": 1, "422": 1, "422-flood": 1, "429-seconds": 1, "503-date": 1, "200-cut": 2, "307": 2}
+	for _, id := range []string{"500", "429", "503", "503-nonsense", "500-seconds"} {
 		w.awaitDead(id, "HTTP "+id[:3]+": the cause")
 		runs[id] = 2
 	}
+	w.awaitDead("307", "HTTP 307 to https://app.test/login: the cause")
 	w.awaitDead("422", "HTTP 422: the cause")
 	w.awaitDead("422-flood", "HTTP 422: the cause")
 	w.awaitDead("200-cut", "HTTP 200, but the response is incomplete")
@@ -252,20 +257,67 @@ func TestWorkFailsNoJobOfAReleasedBatchOnAReset(t *testing.T) {
 	seen.check(t, "a#1 a#2 b#2 b#3 ")
 }
 
-func TestWorkSlowsDownForAnEndpointThatThrottles(t *testing.T) {
+// A due retry is delivered before a new job, so postponed jobs that kept their slots would take all of them.
+func TestWorkRunsOtherJobsBesidePostponedOnes(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t, "--unordered")
-	w.push("a", "b", "c")
-	var calls atomic.Int64
-	began := time.Now()
-	w.workEndpoint(func(rw http.ResponseWriter, _ *http.Request) {
-		calls.Add(1)
-		rw.Header().Set("Retry-After", "600")
-		rw.WriteHeader(http.StatusTooManyRequests)
+	w.push("busy1", "busy2", "busy3", "busy4", "healthy")
+	var seen requestLog
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if seen.add(r) != "healthy" {
+			rw.Header().Set("Retry-After", "1")
+			rw.WriteHeader(http.StatusTooManyRequests)
+		}
 	})
-	w.await("three calls", func() bool { return calls.Load() == 3 })
-	if took := time.Since(began); took < 2*time.Second {
-		t.Errorf("three calls came within %v", took)
+	w.await("the healthy job", func() bool { return strings.Contains(seen.String(), "healthy") })
+}
+
+// The attempt of b rises behind a, but its failures do not.
+func TestWorkReportsFailuresAndTheLastAttempt(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "1")
+	w.push("a", "b")
+	var seen requestLog
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		id := seen.add(r)
+		seen.printf("%s %s, ", r.Header.Get("X-Queen-Job-Failures"), r.Header.Get("X-Queen-Job-Last-Attempt"))
+		if id == "a" {
+			rw.WriteHeader(http.StatusInternalServerError)
+		}
+	})
+	w.awaitFinished(1)
+	seen.check(t, "a#1 0 false, a#2 1 true, b#3 0 false, ")
+}
+
+func TestWorkTellsAWebPageFromItsHandler(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		flags          []string
+		ids            []string // each is a status and a content type
+		dead, warnings int
+	}{
+		"expect 204":    {[]string{"--expect", "204"}, []string{"200-html", "202-plain", "204-html"}, 2, 0},
+		"expect 200":    {[]string{"--expect", "200"}, []string{"200-html"}, 0, 0},
+		"pages":         {nil, []string{"200-html", "200-HTML"}, 0, 1},
+		"other success": {nil, []string{"200-plain", "204-html"}, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--retry-limit", "0")
+			w.push(c.ids...)
+			p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+				code, kind, _ := strings.Cut(r.Header.Get("X-Queen-Job-Id"), "-")
+				status, _ := strconv.Atoi(code)
+				rw.Header().Set("Content-Type", "text/"+kind+"; charset=UTF-8")
+				rw.WriteHeader(status)
+				fmt.Fprint(rw, "Welcome")
+			}, c.flags...)
+			w.awaitFinished(int64(c.dead))
+			if c.dead > 0 {
+				w.awaitDead("200-html", "HTTP 200 instead of the expected 204: Welcome")
+			}
+			p.checkOutput("pass --expect 204", c.warnings)
+		})
 	}
 }
 

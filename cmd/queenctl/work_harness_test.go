@@ -216,6 +216,14 @@ func (p *process) awaitOutput(want string) {
 	p.w.awaitFile(p.output, want)
 }
 
+// checkOutput requires that the output so far has a text n times.
+func (p *process) checkOutput(text string, n int) {
+	p.w.t.Helper()
+	if got := strings.Count(p.w.read(p.output), text); got != n {
+		p.w.t.Errorf("the output has %q %d times, want %d", text, got, n)
+	}
+}
+
 func (p *process) awaitExit(status int) {
 	p.w.t.Helper()
 	p.w.await("the process to exit", func() bool { return !p.running() })

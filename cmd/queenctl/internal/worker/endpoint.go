@@ -15,14 +15,12 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"os"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/wire"
 )
 
 const (
@@ -32,9 +30,6 @@ const (
 	// closes it at once while nothing listens behind it.
 	probeHold          = 100 * time.Millisecond
 	maxResponseHeaders = 256 << 10
-	// throttlePause is how much of a Retry-After the job spends in its slot. Otherwise the worker would post a whole backlog at
-	// full speed to an endpoint that refuses it.
-	throttlePause = time.Second
 
 	// A worker remembers so many unanswered jobs. One that restarts with its application remembers none, so the attempts that can
 	// be released are limited too.
@@ -45,11 +40,19 @@ const (
 // Dial opens a TCP connection.
 type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
+// EndpointOptions are the settings of NewEndpoint.
+type EndpointOptions struct {
+	URL    *url.URL
+	Header http.Header // added to each POST
+	Expect int         // the only status that completes a job; 0: any 2xx
+	Dial   Dial
+	Log    *slog.Logger
+}
+
 type endpoint struct {
-	url    *url.URL
-	header http.Header
-	dial   Dial
-	log    *slog.Logger
+	EndpointOptions
+	outage         outage
+	webPageWarning sync.Once
 
 	// Neither follows redirects, uses a proxy or limits the time of a response.
 	pooled, unpooled *http.Transport
@@ -58,9 +61,16 @@ type endpoint struct {
 	unanswered map[string]bool // by message id
 }
 
-// NewEndpoint returns a Handler that posts each job to u, with the given headers.
-func NewEndpoint(u *url.URL, header http.Header, dial Dial, log *slog.Logger) Handler {
-	e := &endpoint{url: u, header: header, dial: dial, log: log, unanswered: map[string]bool{}}
+// attempt is a job, and what the worker knew when it posted it.
+type attempt struct {
+	*client.Message
+	releasable   bool // the job may go back without using a retry, even if it could have crashed the application
+	duringOutage bool // the application seemed to be down already
+}
+
+// NewEndpoint returns a Handler that posts each job to a URL.
+func NewEndpoint(o EndpointOptions) Handler {
+	e := &endpoint{EndpointOptions: o, unanswered: map[string]bool{}}
 	e.pooled = &http.Transport{
 		DialContext: e.connect, DialTLSContext: e.connect, DisableCompression: true, MaxResponseHeaderBytes: maxResponseHeaders,
 		MaxIdleConnsPerHost: 1024, IdleConnTimeout: 30 * time.Second,
@@ -74,11 +84,11 @@ func NewEndpoint(u *url.URL, header http.Header, dial Dial, log *slog.Logger) Ha
 func (e *endpoint) connect(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	conn, err := e.dial(ctx, network, address)
-	if err != nil || e.url.Scheme == "http" {
+	conn, err := e.Dial(ctx, network, address)
+	if err != nil || e.URL.Scheme == "http" {
 		return conn, err
 	}
-	secure := tls.Client(conn, &tls.Config{ServerName: e.url.Hostname()})
+	secure := tls.Client(conn, &tls.Config{ServerName: e.URL.Hostname()})
 	if err := secure.HandshakeContext(ctx); err != nil {
 		conn.Close()
 		return nil, err
@@ -88,7 +98,7 @@ func (e *endpoint) connect(ctx context.Context, network, address string) (net.Co
 
 // probe checks that the endpoint accepts connections. It sends no request.
 func (e *endpoint) probe(ctx context.Context) error {
-	conn, err := e.connect(ctx, "tcp", net.JoinHostPort(e.url.Hostname(), cmp.Or(e.url.Port(), e.url.Scheme)))
+	conn, err := e.connect(ctx, "tcp", net.JoinHostPort(e.URL.Hostname(), cmp.Or(e.URL.Port(), e.URL.Scheme)))
 	if err != nil {
 		return err
 	}
@@ -103,11 +113,15 @@ func (e *endpoint) probe(ctx context.Context) error {
 }
 
 func (e *endpoint) await(ctx context.Context, cause error) error {
+	if errors.Is(cause, errUnavailable) {
+		e.awaitApplication(ctx)
+		return context.Cause(ctx)
+	}
 	if cause == nil {
 		cause = e.probe(ctx)
 	}
 	if cause != nil && ctx.Err() == nil {
-		e.log.Warn("cannot reach the endpoint; taking no jobs until it accepts connections", "host", e.url.Host, "error", cause)
+		e.Log.Warn("cannot reach the endpoint; taking no jobs until it accepts connections", "host", e.URL.Host, "error", cause)
 	}
 	for cause != nil && ctx.Err() == nil {
 		select {
@@ -131,16 +145,14 @@ func (e *endpoint) run(ctx context.Context, m *client.Message, pause func(error)
 	}
 	// A connection that the application closes just as we send looks like a crash of the job. So a job is released after its
 	// first missing response, and later attempts avoid the doubt with a new connection.
-	e.mu.Lock()
-	first, transport := !e.unanswered[m.ID] && m.DeliveryAttempt <= maxReleasedAttempt, e.unpooled
-	e.mu.Unlock()
-	if first {
+	a, transport := e.newAttempt(m), e.unpooled
+	if a.releasable {
 		transport = e.pooled
 	}
 	resp, err := transport.RoundTrip(req)
 	switch {
 	case err == nil:
-		return result(ctx, resp)
+		return e.handleResponse(ctx, a, resp, pause)
 	case !connected.Load():
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			pause(err)
@@ -157,10 +169,34 @@ func (e *endpoint) run(ctx context.Context, m *client.Message, pause func(error)
 		pause(down)
 	}
 	// A server that stops closes the connections that it has just accepted. A reset instead of EOF means unread data.
-	if first && (reused.Load() || down != nil || !errors.Is(err, io.EOF)) {
+	if a.releasable && (reused.Load() || down != nil || !errors.Is(err, io.EOF)) {
 		return errGiveBack
 	}
 	return fmt.Errorf("no response: %w", err)
+}
+
+func (e *endpoint) newAttempt(m *client.Message) attempt {
+	since, _ := e.outage.state()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	releasable := !e.unanswered[m.ID] && m.DeliveryAttempt <= maxReleasedAttempt
+	return attempt{Message: m, releasable: releasable, duringOutage: !since.IsZero()}
+}
+
+// handleResponse returns the job's result, or releases the job if the response did not come from its handler.
+func (e *endpoint) handleResponse(ctx context.Context, a attempt, resp *http.Response, pause func(error)) error {
+	result := e.result(resp)
+	if result == nil && a.duringOutage {
+		e.completedDuringOutage(ctx)
+	}
+	if !suggestsOutage(resp.StatusCode) {
+		return result
+	}
+	release := e.releaseIfOutage(ctx, a, resp.StatusCode, pause)
+	if _, postponed := retryAfter(resp); postponed || release == nil {
+		return result
+	}
+	return release
 }
 
 func (e *endpoint) rememberUnanswered(m *client.Message) {
@@ -173,55 +209,17 @@ func (e *endpoint) rememberUnanswered(m *client.Message) {
 }
 
 func (e *endpoint) request(ctx context.Context, m *client.Message) (*http.Request, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url.String(), bytes.NewReader(m.Data))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.URL.String(), bytes.NewReader(m.Data))
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "queenctl")
-	maps.Copy(req.Header, e.header)
-	req.Host = cmp.Or(e.header.Get("Host"), req.Host)
+	maps.Copy(req.Header, e.Header)
+	req.Host = cmp.Or(e.Header.Get("Host"), req.Host)
 	for _, f := range fieldsOf(m) {
 		// Without a plus sign, the decoders for forms and for paths give the same text.
 		req.Header.Set(f.header, strings.ReplaceAll(url.QueryEscape(f.value), "+", "%20"))
 	}
 	return req, nil
-}
-
-// result reads the whole response, because an application may send its status before it has finished the job.
-func result(ctx context.Context, resp *http.Response) error {
-	defer resp.Body.Close()
-	start, err := io.ReadAll(io.LimitReader(resp.Body, maxOutput))
-	if err == nil {
-		_, err = io.Copy(io.Discard, resp.Body)
-	}
-	code := resp.StatusCode
-	if code/100 == 2 && err == nil {
-		return nil
-	}
-	status := fmt.Errorf("HTTP %d", code)
-	switch delay, ok := retryAfter(resp.Header); {
-	case code/100 == 2:
-		status = fmt.Errorf("%w, but the response is incomplete: %w", status, err)
-	case code == http.StatusUnprocessableEntity:
-		return client.AsRejected(failure(status, start))
-	case ok && (code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable):
-		select {
-		case <-time.After(min(delay, throttlePause)):
-			delay -= throttlePause
-		case <-ctx.Done():
-		}
-		return client.Snooze(delay)
-	}
-	return failure(status, start)
-}
-
-// retryAfter reads seconds or a date.
-func retryAfter(header http.Header) (time.Duration, bool) {
-	text := header.Get("Retry-After")
-	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
-		return time.Duration(min(seconds, wire.MaxRetryDelay.Seconds()) * float64(time.Second)), true
-	}
-	at, err := http.ParseTime(text)
-	return time.Until(at), err == nil
 }

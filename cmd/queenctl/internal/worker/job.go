@@ -29,6 +29,8 @@ func fieldsOf(m *client.Message) []field {
 		{variablePrefix + "QUEUE", headerPrefix + "Queue", m.Queue},
 		{variablePrefix + "PARTITION", headerPrefix + "Partition", m.Partition},
 		{variablePrefix + "ATTEMPT", headerPrefix + "Attempt", strconv.Itoa(m.DeliveryAttempt)},
+		{variablePrefix + "FAILURES", headerPrefix + "Failures", strconv.Itoa(m.Failures)},
+		{variablePrefix + "LAST_ATTEMPT", headerPrefix + "Last-Attempt", strconv.FormatBool(m.LastAttempt)},
 		{variablePrefix + "HEADERS", headerPrefix + "Headers", headersJSON(m.Headers)},
 	}
 	if parent := m.Headers["traceparent"]; validTraceparent(parent) {

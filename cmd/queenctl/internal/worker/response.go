@@ -1,0 +1,76 @@
+package worker
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
+)
+
+// result reads the whole response, because an application may send its status before it has finished the job.
+func (e *endpoint) result(resp *http.Response) error {
+	defer resp.Body.Close()
+	start, err := io.ReadAll(io.LimitReader(resp.Body, maxOutput))
+	if err == nil {
+		_, err = io.Copy(io.Discard, resp.Body)
+	}
+	code := resp.StatusCode
+	status := fmt.Errorf("HTTP %d", code)
+	delay, postponed := retryAfter(resp)
+	switch {
+	case code/100 == 2 && e.Expect != 0 && code != e.Expect:
+		status = fmt.Errorf("%w instead of the expected %d", status, e.Expect)
+	case code/100 == 2 && err != nil:
+		status = fmt.Errorf("%w, but the response is incomplete: %w", status, err)
+	case code/100 == 2:
+		e.warnOfWebPage(resp)
+		return nil
+	case code/100 == 3:
+		status = withRedirectTarget(status, resp)
+	case code == http.StatusUnprocessableEntity:
+		return client.AsRejected(failure(status, start))
+	case postponed:
+		return client.Snooze(delay)
+	}
+	return failure(status, start)
+}
+
+// warnOfWebPage only warns, because a working PHP handler sends the same status and type by default.
+func (e *endpoint) warnOfWebPage(resp *http.Response) {
+	html := strings.HasPrefix(strings.ToLower(resp.Header.Get("Content-Type")), "text/html")
+	if e.Expect != 0 || resp.StatusCode != http.StatusOK || !html {
+		return
+	}
+	e.webPageWarning.Do(func() {
+		e.Log.Warn("a 200 response of type text/html completed a job, but may be a web page that never ran it; "+
+			"let the handler respond with 204, and pass --expect 204", "host", e.URL.Host)
+	})
+}
+
+// withRedirectTarget leaves out the parts of the address that can hold credentials.
+func withRedirectTarget(status error, resp *http.Response) error {
+	target, err := resp.Location()
+	if err != nil {
+		return status
+	}
+	target.User, target.RawQuery, target.Fragment = nil, "", ""
+	return fmt.Errorf("%w to %.200s", status, target)
+}
+
+// retryAfter returns the delay of a response that postpones its job. The header holds seconds or a date.
+func retryAfter(resp *http.Response) (time.Duration, bool) {
+	if resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode != http.StatusServiceUnavailable {
+		return 0, false
+	}
+	text := resp.Header.Get("Retry-After")
+	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
+		return time.Duration(min(seconds, wire.MaxRetryDelay.Seconds()) * float64(time.Second)), true
+	}
+	at, err := http.ParseTime(text)
+	return time.Until(at), err == nil
+}

@@ -1,0 +1,245 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/queengate/queengate/client"
+)
+
+const (
+	pausing = "the application is unavailable; pausing"
+	trying  = "trying a few jobs"
+)
+
+// proxiedApp is an application behind a proxy. It responds to a job whose id is a number with that status, and completes the others.
+type proxiedApp struct {
+	seen       requestLog   // the jobs that have reached the application
+	down       atomic.Int64 // the proxy's own status, or 0 while the application is up
+	headStatus int          // the application's response to a HEAD; 0 means 403
+}
+
+func (a *proxiedApp) handle(rw http.ResponseWriter, r *http.Request) {
+	status := int(a.down.Load())
+	switch {
+	case status != 0:
+	case r.Method == http.MethodHead && a.headStatus != 0:
+		status = a.headStatus
+	case r.Method == http.MethodHead:
+		status = http.StatusForbidden
+	default:
+		status, _ = strconv.Atoi(a.seen.add(r))
+	}
+	rw.WriteHeader(max(status, http.StatusNoContent))
+}
+
+// ran returns the ids of the jobs that have reached the application, without their attempts.
+func (a *proxiedApp) ran() string {
+	var ids []string
+	for job := range strings.FieldsSeq(a.seen.String()) {
+		id, _, _ := strings.Cut(job, "#")
+		ids = append(ids, id)
+	}
+	return strings.Join(ids, " ")
+}
+
+func (a *proxiedApp) checkRan(t *testing.T, want string) {
+	t.Helper()
+	if got := a.ran(); got != want {
+		t.Errorf("the application ran %q, want %q", got, want)
+	}
+}
+
+func TestWorkPausesWhileAProxyReportsAnOutage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		post, head int
+		retryAfter string
+	}{
+		"bad gateway":             {502, 502, ""},
+		"maintenance":             {503, 503, ""},
+		"maintenance with a time": {503, 503, "1"},
+		"static maintenance page": {405, 503, ""},
+		"gateway timeout":         {504, 504, ""},
+		"CDN":                     {521, 521, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--retry-limit", "0", "--max-deliveries", "1")
+			w.push("a", "b", "c")
+			var app proxiedApp
+			var heads atomic.Int64
+			p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+				rw.Header().Set("Retry-After", c.retryAfter)
+				switch {
+				case heads.Load() >= 5:
+					app.handle(rw, r)
+				case r.Method == http.MethodHead:
+					heads.Add(1)
+					rw.WriteHeader(c.head)
+				default:
+					rw.WriteHeader(c.post)
+				}
+			}, "--concurrency", "4")
+			w.awaitFinished(0)
+			app.checkRan(t, "a b c")
+			p.checkOutput(pausing, 1)
+			p.checkOutput("WARN", 1)
+		})
+	}
+}
+
+func TestWorkSendsNoJobOrSecretInAHead(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "0")
+	w.push("a")
+	_, ln := w.serve("127.0.0.1:0", func(rw http.ResponseWriter, r *http.Request) {
+		const want = "app.test /jobs 0 map[Connection:[close] User-Agent:[queenctl]]"
+		got := fmt.Sprint(r.Host, " ", r.URL, " ", r.ContentLength, " ", r.Header)
+		if r.Method == http.MethodHead && got != want {
+			t.Errorf("got %s\nwant %s", got, want)
+		}
+		rw.WriteHeader(http.StatusBadGateway)
+	})
+	url := "http://" + ln.Addr().String() + "/jobs?token=secret"
+	p := w.work("--post", url, "--header", "X-Secret: secret", "--header", "Host: app.test")
+	p.awaitOutput(pausing)
+	p.checkOutput("secret", 0)
+
+	// A paused worker stops like any other.
+	p.signal(syscall.SIGTERM)
+	p.awaitExit(0)
+	w.checkReleased("a")
+}
+
+// Each status here is either the handler's own, or cannot be told from it. The job runs once for each retry, as with 0.9.0.
+func TestWorkFailsAJobWhileItsApplicationResponds(t *testing.T) {
+	t.Parallel()
+	statuses := []string{"302", "401", "403", "404", "405", "413", "429", "502", "503", "504", "520"}
+	const hangUp = -1
+	for _, head := range []int{204, 302, 401, 404, 405, 500, 501, hangUp} {
+		t.Run(fmt.Sprint("HEAD gets ", head), func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--retry-limit", "0")
+			w.push(statuses...)
+			app := proxiedApp{headStatus: head}
+			p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+				if r.Method == http.MethodHead && head == hangUp {
+					panic(http.ErrAbortHandler)
+				}
+				app.handle(rw, r)
+			})
+			w.awaitFinished(int64(len(statuses)))
+			app.checkRan(t, strings.Join(statuses, " "))
+			p.checkOutput(pausing, 0)
+		})
+	}
+}
+
+func TestWorkKeepsWorkingIfEveryHeadGets503(t *testing.T) {
+	t.Parallel()
+	for name, flags := range map[string][]string{"ordered": nil, "unordered": {"--unordered"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, append(flags, "--retry-limit", "1")...)
+			w.push("502", "503")
+			app := proxiedApp{headStatus: http.StatusServiceUnavailable}
+			p := w.workEndpoint(app.handle, "--expect", "204")
+			p.awaitOutput(pausing)
+			w.pushItem(client.Item{Partition: "other", TransactionID: "healthy"})
+			w.awaitFinished(2)
+			p.checkOutput("respond to HEAD with 405", 1)
+		})
+	}
+}
+
+// A job from before the outage finishes during it, which must not make the worker distrust its HEAD requests. The application then
+// returns between a trial's POST and the HEAD.
+func TestWorkUsesNoRetryInTheTrialsOfALongOutage(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--unordered", "--retry-limit", "0")
+	var app proxiedApp
+	var returning atomic.Bool
+	finishLong := make(chan struct{})
+	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		app.handle(rw, r)
+		if r.Header.Get("X-Queen-Job-Id") == "long" {
+			select {
+			case <-finishLong:
+			case <-r.Context().Done():
+			}
+		} else if r.Method == http.MethodPost && returning.Load() {
+			app.down.Store(0)
+		}
+	}, "--concurrency", "2")
+	w.push("long")
+	w.await("the long job", func() bool { return app.ran() == "long" })
+	app.down.Store(http.StatusBadGateway)
+	w.push("a")
+	p.awaitOutput(pausing)
+	close(finishLong)
+	p.awaitOutput(trying)
+	w.await("a trial", func() bool { return w.awaitJob("a", "retrying").Attempts > 1 })
+	returning.Store(true)
+	w.awaitFinished(0)
+	app.checkRan(t, "long a")
+	p.checkOutput("WARN", 1)
+}
+
+// Nothing shows that an outage this short has happened.
+func TestWorkUsesOneRetryIfTheApplicationReturnsBeforeTheHead(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "1")
+	w.push("a")
+	var app proxiedApp
+	app.down.Store(http.StatusBadGateway)
+	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		app.handle(rw, r)
+		app.down.Store(0)
+	})
+	w.awaitFinished(0)
+	app.seen.check(t, "a#2 ")
+	p.checkOutput("handler failed", 1)
+}
+
+func TestWorkGivesUpAJobThatCrashesTheApplicationBehindAProxy(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "1")
+	w.push("502", "next")
+	var app proxiedApp
+	var refusals atomic.Int64 // until the application has restarted
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if refusals.Add(-1) >= 0 {
+			rw.WriteHeader(http.StatusBadGateway)
+			return
+		}
+		app.handle(rw, r)
+		if r.Header.Get("X-Queen-Job-Id") == "502" {
+			refusals.Store(3)
+		}
+	})
+	w.awaitFinished(1)
+	app.checkRan(t, "502 502 502 next")
+}
+
+func TestWorkGoesOnWhileOneOfTwoServersIsDown(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--unordered", "--retry-limit", "1")
+	w.push("a", "b", "c", "d", "e", "f")
+	var app proxiedApp
+	var requests atomic.Int64
+	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if requests.Add(1)%2 == 1 {
+			rw.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		app.handle(rw, r)
+	})
+	w.awaitFinished(0)
+	p.checkOutput("WARN", 0)
+}
