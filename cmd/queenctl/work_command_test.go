@@ -80,19 +80,29 @@ func TestWorkCommandResults(t *testing.T) {
 		later) exit 75;;
 		fail) printf 'disk \000\377full\n' >&2; exit 3;;
 		signal) kill -KILL $$;;
+		stack) echo noise; { echo "card declined"; seq 5000; } >&2; exit 65;;
+		whole) seq 400 >&2; exit 65;;
+		stdout) echo "Fatal error"; echo >&2; exit 65;;
 		flood) head -c 100000000 /dev/zero >&2; echo "last words" >&2; exit 65;;
 		esac`, "--concurrency", "2")
 	defer p.watchMemory()()
-	w.push("reject", "later", "fail", "signal", "flood")
+	w.push("reject", "later", "fail", "signal", "stack", "whole", "stdout", "flood")
 	w.pushItem(client.Item{TransactionID: "unread", Payload: strings.Repeat("x", 200<<10)})
 	w.awaitDead("reject", "exit status 65: no such image")
 	w.awaitDead("fail", "exit status 3: disk \uFFFDfull")
 	w.awaitDead("signal", "signal: killed")
+	w.awaitDead("stdout", "exit status 65: Fatal error")
+	if text := w.awaitDead("stack", "exit status 65: card declined\n1\n"); !strings.HasSuffix(text, "\n4999\n5000") || len(text) > 2100 {
+		t.Errorf("want the first and the last KiB, got %q", text)
+	}
+	if text := w.awaitDead("whole", "exit status 65: 1\n2\n"); strings.Count(text, "\n") != 399 {
+		t.Errorf("want all 400 lines, got %q", text)
+	}
 	w.awaitDead("flood", "last words")
 	if job := w.awaitJob("later", "retrying"); job.Failures != 0 || job.RetryAt == nil || job.RetryAt.Before(began.Add(30*time.Second)) {
 		t.Errorf("after status 75: %+v", job.JobState)
 	}
-	w.await("the last job", func() bool { return *w.jobs("running").Counts == wire.JobCounts{Retrying: 1, Dead: 4} })
+	w.await("the last job", func() bool { return *w.jobs("running").Counts == wire.JobCounts{Retrying: 1, Dead: 7} })
 	for id, want := range map[string]int{"reject": 1, "later": 1, "fail": 2, "signal": 2, "unread": 1} {
 		if got := strings.Count(w.read("runs"), id); got != want {
 			t.Errorf("%s ran %d times, want %d", id, got, want)
@@ -111,22 +121,28 @@ func TestWorkReleasesAJobWhoseCommandCannotStart(t *testing.T) {
 	w.checkReleased("a")
 }
 
-func TestWorkFinishesRunningJobsAfterCtrlC(t *testing.T) {
+func TestWorkFinishesRunningJobsAfterASignal(t *testing.T) {
 	t.Parallel()
-	w := newWorkTest(t, "--retry-limit", "0")
-	w.push("running", "next")
-	p := w.workScript(`echo start $id >> runs; until [ -e go ]; do sleep 0.02; done; echo end $id >> runs`, "--stop-timeout", "1m")
-	w.awaitFile("runs", "start")
-	p.signal(syscall.SIGINT)
-	time.Sleep(10 * time.Millisecond)
-	p.signal(syscall.SIGINT) // as npm forwards it
-	p.awaitOutput("stopping")
-	w.write("go", "")
-	p.awaitExit(0)
-	if got, counts := w.read("runs"), w.jobs("running").Counts; got != "start running\nend running\n" || counts.Waiting+counts.Retrying != 1 {
-		t.Errorf("ran %q, and left %+v", got, counts)
+	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGQUIT} {
+		t.Run(signal.String(), func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--retry-limit", "0")
+			w.push("running", "next")
+			p := w.workScript(`echo start $id >> runs; until [ -e go ]; do sleep 0.02; done; echo end $id >> runs`, "--stop-timeout", "1m")
+			w.awaitFile("runs", "start")
+			p.signal(signal)
+			time.Sleep(10 * time.Millisecond)
+			p.signal(signal) // as npm forwards it
+			p.awaitOutput("stopping")
+			w.write("go", "")
+			p.awaitExit(0)
+			got, counts := w.read("runs"), w.jobs("running").Counts
+			if got != "start running\nend running\n" || counts.Waiting+counts.Retrying != 1 {
+				t.Errorf("ran %q, and left %+v", got, counts)
+			}
+			w.checkReleased("next")
+		})
 	}
-	w.checkReleased("next")
 }
 
 // stubborn is a script whose first run starts a child that ignores SIGTERM. Both hold a lock, so a later run can tell whether

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -28,10 +29,8 @@ func (a *proxiedApp) handle(rw http.ResponseWriter, r *http.Request) {
 	status := int(a.down.Load())
 	switch {
 	case status != 0:
-	case r.Method == http.MethodHead && a.headStatus != 0:
-		status = a.headStatus
 	case r.Method == http.MethodHead:
-		status = http.StatusForbidden
+		status = cmp.Or(a.headStatus, http.StatusForbidden)
 	default:
 		status, _ = strconv.Atoi(a.seen.add(r))
 	}
@@ -120,7 +119,7 @@ func TestWorkSendsNoJobOrSecretInAHead(t *testing.T) {
 // Each status here is either the handler's own, or cannot be told from it. The job runs once for each retry, as with 0.9.0.
 func TestWorkFailsAJobWhileItsApplicationResponds(t *testing.T) {
 	t.Parallel()
-	statuses := []string{"302", "401", "403", "404", "405", "413", "429", "502", "503", "504", "520"}
+	statuses := []string{"302", "401", "403", "404", "405", "413", "422", "429", "502", "503", "504", "520"}
 	const hangUp = -1
 	for _, head := range []int{204, 302, 401, 404, 405, 500, 501, hangUp} {
 		t.Run(fmt.Sprint("HEAD gets ", head), func(t *testing.T) {

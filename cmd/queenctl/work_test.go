@@ -118,6 +118,26 @@ func TestWorkExitsAfterItsKeyIsRevoked(t *testing.T) {
 	}
 }
 
+func TestWorkWarnsOfAMissingQueueAndWaitsForIt(t *testing.T) {
+	t.Parallel()
+	const warning = "the queue does not exist"
+	w := newWorkTest(t)
+	key := decode[struct{ Key string }](w.cli, "keys", "create", w.cluster, "worker", "--scopes", "consume").Key
+	w.eventually("403", "queues", "delete", "other", "--yes", "--key", key) // the gateway knows the key
+	work := func(queue string) *process {
+		return w.start(queenctlPath(t), "work", queue, "--key", key, "--", "cat")
+	}
+	w.ok("push", "named", `"in a named partition"`, "--partition", "p")
+	empty, named, missing := work("jobs"), work("named"), work("later")
+	missing.awaitOutput(warning)
+	w.ok("push", "later", `"first push"`)
+	missing.awaitOutput("first push")
+	missing.checkOutput(warning, 1)
+	named.awaitOutput("in a named partition")
+	named.checkOutput("WARN", 0)
+	empty.checkOutput("WARN", 0)
+}
+
 func TestWorkOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	w := newWorkTest(t, "--unordered")

@@ -31,8 +31,8 @@ const (
 	probeHold          = 100 * time.Millisecond
 	maxResponseHeaders = 256 << 10
 
-	// A worker remembers so many unanswered jobs. One that restarts with its application remembers none, so the attempts that can
-	// be released are limited too.
+	// A job that may have crashed the application is released only once, so a worker remembers up to maxUnanswered such jobs. A
+	// worker that restarts with its application forgets them, so it also releases none after attempt maxReleasedAttempt.
 	maxUnanswered      = 10_000
 	maxReleasedAttempt = 20
 )

@@ -24,10 +24,9 @@ const (
 	// The wait for the next trial is as long as the outage has lasted, within these bounds.
 	minTrialWait = 5 * time.Second
 	maxTrialWait = time.Minute
-	// A trial ends after trialJobs errors, or with the first error after trialLength. Its jobs are postponed by trialLength, so
-	// that it reaches the jobs behind them.
-	trialJobs   = 10
-	trialLength = time.Second
+	// A trial ends after trialJobs errors. Its jobs are postponed by trialDelay, so that it reaches the jobs behind them.
+	trialJobs  = 10
+	trialDelay = 5 * time.Second
 
 	// maxUnprovenOutage keeps a job from blocking its partition for ever, if its handler rejects both that job and every HEAD.
 	// It does not apply with --expect, which no handler written for 0.9.0 uses.
@@ -40,8 +39,7 @@ var errUnavailable = errors.New("the application is unavailable")
 type outage struct {
 	mu        sync.Mutex
 	since     time.Time // zero unless the application seems to be down
-	trialEnd  time.Time
-	trialLeft int
+	trialLeft int       // errors until the worker pauses again
 
 	headWorks   bool // a HEAD has reached the application
 	headUseless bool // none has, although the application completes jobs
@@ -134,7 +132,7 @@ func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, p
 	case e.Expect == 0 && unproven > maxUnprovenOutage:
 		return nil
 	case inTrial:
-		return client.Snooze(trialLength)
+		return client.Snooze(trialDelay)
 	}
 	return errGiveBack
 }
@@ -182,19 +180,19 @@ func (o *outage) confirm() (began, inTrial bool, unproven time.Duration) {
 	defer o.mu.Unlock()
 	began = o.since.IsZero()
 	if began {
-		o.since, o.trialEnd = time.Now(), time.Time{}
+		o.since, o.trialLeft = time.Now(), 0
 	}
 	if !o.headWorks {
 		unproven = time.Since(o.since)
 	}
 	o.trialLeft--
-	return began, o.trialLeft > 0 && time.Now().Before(o.trialEnd), unproven
+	return began, o.trialLeft > 0, unproven
 }
 
 func (o *outage) startTrial() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.trialEnd, o.trialLeft = time.Now().Add(trialLength), trialJobs
+	o.trialLeft = trialJobs
 }
 
 // end reports whether there was an outage to end.

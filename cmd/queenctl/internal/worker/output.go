@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"bytes"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -17,15 +19,16 @@ const (
 	maxPipeBytes = 1 << 20
 )
 
-// output passes a command's output on, and keeps its end. It has its own pipe, because exec.Cmd would discard what a slow reader
-// has not taken within WaitDelay.
+// output passes a command's output on, and keeps its start and end. It has its own pipe, because exec.Cmd would discard what a slow
+// reader has not taken within WaitDelay.
 type output struct {
 	to      io.Writer
 	pipe    *os.File
 	done    chan struct{}
 	writing atomic.Bool
 	written atomic.Int64
-	tail    []byte
+	head    []byte // the first half of maxOutput
+	tail    []byte // the end of what follows head
 }
 
 func start(cmd *exec.Cmd, stdout, stderr *output) error {
@@ -50,18 +53,34 @@ func (o *output) Write(p []byte) (int, error) {
 	_, _ = o.to.Write(p) // a full disk or a closed pipe under the worker's output must not fail the job
 	o.writing.Store(false)
 	o.written.Add(int64(len(p)))
-	o.tail = append(o.tail, p[max(0, len(p)-maxOutput):]...)
-	o.tail = slices.Delete(o.tail, 0, max(0, len(o.tail)-maxOutput))
+	const half = maxOutput / 2
+	toHead := min(len(p), half-len(o.head))
+	o.head = append(o.head, p[:toHead]...)
+	o.tail = append(o.tail, p[max(toHead, len(p)-half):]...)
+	o.tail = slices.Delete(o.tail, 0, max(0, len(o.tail)-half))
 	return len(p), nil
 }
 
-// finish passes on what an exited command has left in its pipes, and returns the end of its standard error.
+// excerpt has both ends of a long output, because some languages print an error's message before its stack, and others after it.
+func (o *output) excerpt() []byte {
+	omitted := o.written.Load() - maxOutput
+	if omitted <= 0 {
+		return slices.Concat(o.head, o.tail)
+	}
+	return fmt.Appendf(nil, "%s\n[%d bytes omitted]\n%s", o.head, omitted, o.tail)
+}
+
+// finish passes on what an exited command has left in its pipes, and returns an excerpt of its standard error. If that is
+// blank, it uses standard output, where PHP prints errors by default.
 func finish(stdout, stderr *output) []byte {
 	var both sync.WaitGroup
 	both.Go(stdout.drain)
 	both.Go(stderr.drain)
 	both.Wait()
-	return stderr.tail
+	if text := stderr.excerpt(); len(bytes.TrimSpace(text)) > 0 {
+		return text
+	}
+	return stdout.excerpt()
 }
 
 func (o *output) drain() {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
 )
 
 // Handler is a command or an endpoint.
@@ -62,6 +63,8 @@ func Run(ctx context.Context, c *client.Client, h Handler, o Options) error {
 	defer interruptJobs()
 	w := &worker{Options: o, client: c, handler: h, slots: make(chan struct{}, o.Concurrency), jobs: jobs}
 
+	go w.warnOfMissingQueue(running)
+
 	// The SDK's consumer cannot pause, so a pause stops it, and another starts afterwards. A stopped consumer still finishes
 	// its running jobs.
 	var consumers sync.WaitGroup
@@ -94,6 +97,16 @@ func Run(ctx context.Context, c *client.Client, h Handler, o Options) error {
 		return cause
 	}
 	return nil
+}
+
+// warnOfMissingQueue only warns, because the first push creates a queue. Unlike the routes that describe a queue, a fetch needs no
+// scope but consume.
+func (w *worker) warnOfMissingQueue(ctx context.Context) {
+	const pastTheEnd = 1 << 50 // so that it reads no message
+	results, err := w.client.Fetch(ctx, client.FetchRange{Queue: w.Queue, Offset: pastTheEnd})
+	if err == nil && results[0].Error == wire.UnknownTopicOrPartition {
+		w.Log.Warn("the queue does not exist; waiting for a push to create it", "queue", w.Queue)
+	}
 }
 
 func waitFor(group *sync.WaitGroup, limit time.Duration) bool {
