@@ -6,7 +6,7 @@ BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 GOTEST := scripts/gotest.sh
 PROGRESS := scripts/progress.sh
-ALL_TAGS := system,long,compat,deploy,django,rust,celery
+ALL_TAGS := system,long,compat,deploy,django,dotnet,rust,celery
 WEB := dashboard/web
 MANUAL := internal/manual/static/dist
 KAFKAJS := test/e2e/testdata/kafka
@@ -262,6 +262,11 @@ test/node: sdk-setup $(FRAMEWORKS)/node_modules/.packages sdk/conformance/testda
 test/queen: bin/queen-mq/.packages ## only three releases of Queen's Python SDK
 	@scripts/need.sh postgres
 	PACKAGES=./sdk/conformance $(GOTEST) system -parallel 4 -run '^TestQueenSDK$$' $(ARGS)
+
+.PHONY: test/dotnet
+test/dotnet: ## the .NET example of the guide "Any language"; needs the .NET 10 SDK
+	@scripts/need.sh postgres redis openssl
+	$(GOTEST) dotnet $(ARGS)
 
 test/queen-rust: ## a program with Queen's Rust SDK; needs Rust 1.88 or newer
 	@scripts/need.sh postgres cc

@@ -83,6 +83,29 @@ func (g *guideTest) awaitDeadLetters(n int64) {
 	})
 }
 
+// checkEndpoint starts one of the guide's applications and the worker, and then posts a job without the secret.
+func (g *guideTest) checkEndpoint(command, greeting string, dead int64) {
+	g.t.Helper()
+	g.paste("openssl rand", command, "--post").awaitOutput(greeting)
+	g.awaitDeadLetters(dead)
+	url := "http://127.0.0.1:" + g.port + "/jobs"
+	for _, header := range []http.Header{{}, {"X-Jobs-Secret": {"wrong"}}} {
+		req, err := http.NewRequestWithContext(g.t.Context(), http.MethodPost, url, strings.NewReader(`{"name": "Eve"}`))
+		if err != nil {
+			g.t.Fatal(err)
+		}
+		req.Header = header
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			g.t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusForbidden {
+			g.t.Errorf("with %v: got %s", header, resp.Status)
+		}
+	}
+}
+
 func TestAnyLanguageGuide(t *testing.T) {
 	t.Run("shell", func(t *testing.T) {
 		g := newGuideTest(t)
@@ -101,20 +124,7 @@ func TestAnyLanguageGuide(t *testing.T) {
 		"java": {"java Jobs.java", `Hello, {"name":"Ann"} (job ann)`, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g := newGuideTest(t)
-			g.paste("openssl rand", app.command, "--post").awaitOutput(app.greeting)
-			g.awaitDeadLetters(app.dead)
-			for _, header := range []http.Header{{}, {"X-Jobs-Secret": {"wrong"}}} {
-				req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://127.0.0.1:"+g.port+"/jobs", strings.NewReader(`{"name": "Eve"}`))
-				req.Header = header
-				resp, err := http.DefaultClient.Do(req)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if resp.Body.Close(); resp.StatusCode != http.StatusForbidden {
-					t.Errorf("with %v: got %s", header, resp.Status)
-				}
-			}
+			newGuideTest(t).checkEndpoint(app.command, app.greeting, app.dead)
 		})
 	}
 

@@ -15,6 +15,8 @@ import (
 var notInCI = map[string]string{
 	"test/deploy/":                 "make test/deploy needs root, containers and a Kubernetes API server",
 	"deploy/render_deploy_test.go": "make test/deploy installs Helm",
+
+	"cmd/queenctl/work_dotnet_test.go": "make test/dotnet needs the .NET SDK, which Debian lacks",
 }
 
 func checkout(t *testing.T) string {
