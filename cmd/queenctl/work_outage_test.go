@@ -88,7 +88,7 @@ func TestWorkPausesWhileAProxyReportsAnOutage(t *testing.T) {
 			w.awaitFinished(0)
 			app.checkRan(t, "a b c")
 			p.checkOutput(pausing, 1)
-			p.checkOutput("WARN", 1)
+			p.checkOutput("available again", 1)
 		})
 	}
 }

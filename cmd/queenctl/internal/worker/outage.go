@@ -87,11 +87,19 @@ func (e *endpoint) check(ctx context.Context, n int) (failed int) {
 		}
 	}
 	if failed < n {
-		e.outage.mu.Lock()
-		defer e.outage.mu.Unlock()
-		e.outage.since, e.outage.headWorks, e.outage.headUseless = time.Time{}, true, false
+		e.outage.trustHead()
+		e.endOutage()
 	}
 	return failed
+}
+
+// endOutage reports whether there was an outage to end.
+func (e *endpoint) endOutage() bool {
+	ended := e.outage.end()
+	if ended {
+		e.Log.Info("the application is available again", "host", e.URL.Host)
+	}
+	return ended
 }
 
 // headCount varies, because with a fixed count a round-robin proxy could send every job to the same broken server.
@@ -139,7 +147,7 @@ func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, p
 
 // completedDuringOutage ends the outage, and finds out whether HEAD requests had only made it seem like one.
 func (e *endpoint) completedDuringOutage(ctx context.Context) {
-	if !e.outage.end() {
+	if !e.endOutage() {
 		return
 	}
 	e.check(ctx, headCount())
@@ -195,13 +203,18 @@ func (o *outage) startTrial() {
 	o.trialLeft = trialJobs
 }
 
-// end reports whether there was an outage to end.
 func (o *outage) end() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ended := !o.since.IsZero()
 	o.since = time.Time{}
 	return ended
+}
+
+func (o *outage) trustHead() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.headWorks, o.headUseless = true, false
 }
 
 // distrustHead stops the HEAD requests unless one has ever succeeded, and reports whether this call has stopped them.
