@@ -96,11 +96,11 @@ func (w *workTest) awaitDead(id, wantError string) string {
 // awaitFinished waits until no job is left, and checks the number of dead letters.
 func (w *workTest) awaitFinished(dead int64) {
 	w.t.Helper()
-	var page client.JobPage
 	w.await("all jobs to finish", func() bool {
-		page = w.jobs("dead")
-		return page.Counts.Waiting+page.Counts.Running+page.Counts.Retrying == 0
+		counts := w.jobs("dead").Counts
+		return counts.Waiting+counts.Running+counts.Retrying == 0
 	})
+	page := w.jobs("dead") // again, because a job that has just died can be missing from all counts of one page
 	if page.Counts.Dead != dead {
 		text, _ := json.Marshal(page.Jobs)
 		w.t.Errorf("want %d dead letters, got %s", dead, text)
