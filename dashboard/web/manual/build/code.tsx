@@ -1,5 +1,6 @@
 import hljs from 'highlight.js/lib/core';
 import bash from 'highlight.js/lib/languages/bash';
+import csharp from 'highlight.js/lib/languages/csharp';
 import go from 'highlight.js/lib/languages/go';
 import http from 'highlight.js/lib/languages/http';
 import java from 'highlight.js/lib/languages/java';
@@ -16,7 +17,7 @@ import type { MarkedToken, Tokens } from 'marked';
 import type { ComponentChildren } from 'preact';
 import { exampleAddress } from './page';
 
-const grammars = { bash, go, http, java, javascript, json, php, powershell, python, rust, sql, typescript, yaml };
+const grammars = { bash, csharp, go, http, java, javascript, json, php, powershell, python, rust, sql, typescript, yaml };
 for (const [name, grammar] of Object.entries(grammars)) hljs.registerLanguage(name, grammar);
 hljs.registerAliases('shell', { languageName: 'bash' });
 
