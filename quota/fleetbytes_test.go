@@ -451,50 +451,62 @@ func TestBytesThatRedisLostAreMeasuredFirst(t *testing.T) {
 	}, 1, 3)
 }
 
-// Whether a measure confirms the estimate or no broker can be asked: once it has refused a push as full, what ends the block
-// is a measure of 90 percent or less.
-func TestABlockByTheEstimateEndsAt90Percent(t *testing.T) {
-	for name, broken := range map[string]bool{"measured": false, "no broker answers": true} {
+// Pushes that the brokers could not confirm bring the estimate to the cap. They may be stored, or be retries of one message.
+func TestOnlyAMeasurementBlocksACluster(t *testing.T) {
+	for name, tc := range map[string]struct {
+		retained int64 // after the outage
+		blocked  bool
+	}{"below the limit": {9500, false}, "at the limit": {10_000, true}} {
 		t.Run(name, func(t *testing.T) {
 			eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
-				broker := &scales{now: func() time.Time { return o.now }}
+				broker := &scales{bytes: 9000, now: func() time.Time { return o.now }}
 				for _, g := range o.gates {
 					g.measurer = broker
 				}
+				wantRefused := func(when string, want bool) {
+					t.Helper()
+					for i, g := range o.gates {
+						if got := !o.offer(g, 1, 10); got != want {
+							t.Fatalf("%s, gateway %d: refused %t, want %t", when, i, got, want)
+						}
+					}
+				}
 				measure := func(bytes int64) {
+					o.pass(5 * time.Second)
 					o.gates[0].Measured(o.cluster, Usage{RetainedBytes: bytes, ComputedAt: o.now, Since: o.now})
 					if o.world != nil {
 						heard(o.gates[0])
 					}
 				}
 				measure(9000)
+				wantRefused("before the outage", false)
 				for o.offer(o.gates[0], 1, 500) {
 				}
-				o.pass(time.Second)
+
+				broker.broken, broker.asked = true, 0
 				last := o.gates[len(o.gates)-1]
-				refused(t, last, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
-				broker.bytes, broker.broken = 9000+500*o.stored, broken
-				if fresh := last.Remeasure(t.Context(), o.cluster); fresh == broken {
-					t.Fatalf("a fresh measure: %v, want %v", fresh, !broken)
-				}
-				refused(t, last, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
-				for _, bytes := range []int64{9999, 9001} {
-					o.pass(5 * time.Second)
-					measure(bytes)
-					for i, g := range o.gates {
-						refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
-						if asked := broker.asked; g.Remeasure(t.Context(), o.cluster) || broker.asked != asked {
-							t.Fatalf("gateway %d doubts the block", i)
-						}
+				for range 4 {
+					o.pass(time.Second)
+					wantRefused("during the outage", true)
+					if last.Remeasure(t.Context(), o.cluster) {
+						t.Fatal("a failed measurement is reported as fresh")
 					}
 				}
-				o.pass(5 * time.Second)
+				if broker.asked != 1 {
+					t.Errorf("the brokers were asked %d times in four seconds of an outage, want once", broker.asked)
+				}
+
+				o.pass(failurePause)
+				broker.broken, broker.bytes = false, tc.retained
+				if !last.Remeasure(t.Context(), o.cluster) {
+					t.Fatal("no measurement after the outage")
+				}
+				o.pass(time.Second)
+				wantRefused("after the outage", tc.blocked)
+				measure(9001)
+				wantRefused("above 90 percent", tc.blocked)
 				measure(9000)
-				for i, g := range o.gates {
-					if !o.offer(g, 1, 10) {
-						t.Errorf("gateway %d refuses at 90 percent", i)
-					}
-				}
+				wantRefused("at 90 percent", false)
 			})
 		})
 	}

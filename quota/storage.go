@@ -82,9 +82,8 @@ const remeasurePause = 250 * time.Millisecond
 // expiry since the last measurement, and counts some bytes twice. It reports whether the measurement is fresh, so that
 // calling Admit again is worthwhile.
 //
-// It returns false if the cluster is already blocked, within 250 ms of the last measurement that it made, and if no
-// broker responds. In the last case the estimate blocks the cluster until a measurement releases it. Concurrent callers
-// share one measurement, of at most two seconds.
+// It returns false if the cluster is already blocked, if no broker responds, within 250 ms of its last measurement, and
+// within five seconds of one that failed. Concurrent callers share one measurement, of at most two seconds.
 func (g *Gate) Remeasure(ctx context.Context, c *plans.Cluster) bool {
 	if g.measurer == nil || !limitsStorage(&c.Limits) {
 		return false
@@ -105,9 +104,7 @@ func (g *Gate) Remeasure(ctx context.Context, c *plans.Cluster) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	was := l.acc.storage.Blocked
-	l.acc.storage.Block(*c.Limits.MaxRetainedBytes)
-	g.logStorageBlock(&l.acc.storage, was, c.Slug)
+	l.remeasureAfter = g.clock().Add(failurePause)
 	return false
 }
 

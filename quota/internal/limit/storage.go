@@ -3,8 +3,8 @@ package limit
 import "time"
 
 // A block set by a measurement at the cap is released at releasePercent of the cap, so that it does not flap. An
-// estimate may count recent pushes twice, so it triggers a new measurement before refusing, and sets the block only if
-// no broker responds. A plan change ignores the hysteresis.
+// estimate may count pushes twice, so it refuses only while it is at the cap, and never sets the block. A plan change
+// ignores the hysteresis.
 const releasePercent = 90
 
 // depositsKept bounds the history of stored bytes. Beyond it the oldest slot is merged into the next, which errs towards
@@ -41,7 +41,7 @@ type Storage struct {
 	Unreported   int64 // stored, but not yet reported to Redis
 	UnreportedAt int64 // time of the last such store, on the gate's clock
 	Least        int64 // lower bound to report to Redis after an outage; 0: none
-	PendingBlock bool  // a block to report to Redis
+	PendingBlock bool  // a block to report to Redis after an outage
 }
 
 // Settled returns the estimate without this gateway's requests in flight.
@@ -93,21 +93,10 @@ func (s *Storage) UpdateBlock(cap *int64, fresh bool) {
 	case cap == nil:
 		s.Blocked = false
 	case s.Mirrored: // Redis decides
-	case s.measured >= *cap:
+	case s.measured >= *cap && !s.Computed.IsZero(): // after Detach, measured is Redis's estimate
 		s.Blocked = true
 	case fresh || s.Settled() <= ReleaseLevel(*cap):
 		s.Blocked = false
-	}
-}
-
-// Block sets the block if the settled estimate has reached the cap. Redis gets it with the next call.
-func (s *Storage) Block(cap int64) {
-	switch {
-	case s.Settled() < cap:
-	case s.Mirrored:
-		s.PendingBlock = true
-	default:
-		s.Blocked = true
 	}
 }
 

@@ -37,3 +37,20 @@ func TestDegradedGatewaysThatMeasureAtDifferentTimesStayWithinTheCap(t *testing.
 		t.Errorf("%d bytes are stored, want %d and at most a request per gateway", stored, capacity)
 	}
 }
+
+func TestLosingRedisKeepsABlockButSetsNone(t *testing.T) {
+	limit, now := int64(1000), time.Now()
+	for _, blocked := range []bool{false, true} {
+		s := Storage{Mirrored: true, Others: limit, Blocked: blocked}
+		s.Detach(now)
+		s.UpdateBlock(&limit, false) // a push that was in flight ends
+		if !s.Full(limit, 1) {
+			t.Errorf("blocked %t: an estimate at the limit does not refuse", blocked)
+		}
+		s.Measure(950, now.Add(time.Second))
+		s.UpdateBlock(&limit, false)
+		if got := s.Full(limit, 1); got != blocked {
+			t.Errorf("blocked %t: full is %t after a measurement of 95 percent", blocked, got)
+		}
+	}
+}
