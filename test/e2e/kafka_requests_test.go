@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -87,6 +88,33 @@ func fetchRequest(offset int64) *kmsg.FetchRequest {
 	return &kmsg.FetchRequest{Version: 11, MaxBytes: 1 << 20, SessionID: -1, SessionEpoch: -1, Topics: []kmsg.FetchRequestTopic{
 		{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: offset, PartitionMaxBytes: 1 << 20}}},
 	}}
+}
+
+// A producer without idempotence has several requests in flight when the rate refuses the first. They are large, so the gateway
+// closes with unread input, which must not destroy its response.
+func kafkaNothingOvertakesARefusedRequest(k *kafkaCluster) {
+	k.create("t", 1)
+	k.c.override(k.T, `{"max_msgs_per_sec":10,"msgs_burst":20,"max_payload_bytes":1000}`)
+	k.c.settle(k.T)
+	c := k.connect(k.c.full)
+	produce := func(records, size int) *kmsg.ProduceRequest {
+		return produceRequest(-1, 100, rawBatch(-1, -1, records, strings.Repeat("1", size)))
+	}
+	code := func(resp kmsg.Response) int16 { return resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode }
+	k.wantCode("an oversized record", code(kafkaCall[kmsg.Response](c, produce(1, 2000))), kerr.MessageTooLarge)
+	k.wantCode("a large batch on the same connection", code(kafkaCall[kmsg.Response](c, produce(1000, 1))), nil)
+
+	request := produce(100, 500)
+	for range 5 {
+		c.send(request)
+	}
+	frame, err := readKafkaFrame(c)
+	k.ok(err)
+	refusal, err := decodeKafkaResponse(request, frame)
+	k.ok(err)
+	k.wantCode("the first request during the debt", code(refusal), kerr.NotEnoughReplicas)
+	_, err = readKafkaFrame(c)
+	k.wantErr("the requests behind it", err, io.EOF)
 }
 
 // All batches but the first must wait for the rate, and for longer than their timeout.

@@ -31,6 +31,7 @@ func TestKafka(t *testing.T) {
 		"login":           kafkaLogin,
 		"roles":           kafkaRoles,
 		"rates":           kafkaRates,
+		"pipelining":      kafkaNothingOvertakesARefusedRequest,
 		"unacked":         kafkaUnackedRecordsOutliveTheirProducer,
 		"large":           kafkaLargeBatchesAreStoredWhole,
 		"whole batch":     kafkaRefusedBatchesStoreNoPart,
