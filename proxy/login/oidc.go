@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -52,47 +53,64 @@ type stepError struct {
 func (e stepError) Error() string { return e.step + ": " + e.err.Error() }
 func (e stepError) Unwrap() error { return e.err }
 
+var baseScopes = []string{oidc.ScopeOpenID, "email"}
+
 // provider talks to an identity provider. Discovery happens on first use, so a gateway starts while the provider is down.
 type provider struct {
 	OIDC
 	redirectURL string
 	client      *http.Client
 	checkURL    func(string) error // for the endpoints of a tenant's provider; otherwise nil
+	cacheKeys   bool               // fetch the signing keys only for a token that the known ones do not verify
 	discovery   singleflight.Group
-	discovered  atomic.Pointer[oidc.Provider]
+	discovered  atomic.Pointer[discoveryDocument]
+}
+
+// discoveryDocument is a provider's description of itself.
+type discoveryDocument struct {
+	*oidc.Provider `json:"-"`
+	Scopes         []string `json:"scopes_supported"`
+	AuthMethods    []string `json:"token_endpoint_auth_methods_supported"`
 }
 
 func newProvider(c OIDC, redirectURL string) *provider {
-	return &provider{OIDC: c, redirectURL: redirectURL, client: &http.Client{Timeout: 10 * time.Second}}
+	return &provider{OIDC: c, redirectURL: redirectURL, client: &http.Client{Timeout: 10 * time.Second}, cacheKeys: true}
 }
 
 // id names the provider in the identities table. Subjects are unique only within one issuer.
 func (p *provider) id() string { return fmt.Sprintf("oidc-%.12x", sha256.Sum256([]byte(p.Issuer))) }
 
-func (p *provider) discover(ctx context.Context) (*oidc.Provider, *oauth2.Config, error) {
-	if p.discovered.Load() == nil {
-		found, err, _ := p.discovery.Do("", func() (any, error) {
-			op, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), p.client), p.Issuer)
-			if err == nil && p.checkURL != nil {
-				err = checkEndpoints(op, p.checkURL)
-			}
-			return op, err
-		})
-		if err != nil {
-			return nil, nil, stepError{"read the discovery document", err}
-		}
-		p.discovered.Store(found.(*oidc.Provider))
+func (p *provider) discover(ctx context.Context) (*discoveryDocument, error) {
+	if document := p.discovered.Load(); document != nil {
+		return document, nil
 	}
-	op := p.discovered.Load()
-	return op, &oauth2.Config{
-		ClientID: p.ClientID, ClientSecret: p.ClientSecret, Endpoint: op.Endpoint(), RedirectURL: p.redirectURL,
-		Scopes: []string{oidc.ScopeOpenID, "email"},
-	}, nil
+	found, err, _ := p.discovery.Do("", func() (any, error) {
+		op, err := oidc.NewProvider(oidc.ClientContext(context.WithoutCancel(ctx), p.client), p.Issuer)
+		if err == nil && p.checkURL != nil {
+			err = checkEndpoints(op, p.checkURL)
+		}
+		return op, err
+	})
+	if err != nil {
+		return nil, stepError{"read the discovery document", err}
+	}
+	document := &discoveryDocument{Provider: found.(*oidc.Provider)}
+	_ = document.Claims(document) // both lists are optional, so a malformed one counts as missing
+	p.discovered.Store(document)
+	return document, nil
+}
+
+// config returns the client's settings, with scopes beyond those that every login needs.
+func (p *provider) config(document *discoveryDocument, extraScopes ...string) oauth2.Config {
+	return oauth2.Config{
+		ClientID: p.ClientID, ClientSecret: p.ClientSecret, Endpoint: document.Endpoint(), RedirectURL: p.redirectURL,
+		Scopes: slices.Concat(baseScopes, extraScopes),
+	}
 }
 
 // authorize returns the provider's login URL, and the secrets that its callback needs. With fresh, the provider is asked not to reuse
 // its own session.
-func authorize(config *oauth2.Config, next string, fresh bool) (to string, flow url.Values) {
+func authorize(config oauth2.Config, next string, fresh bool) (to string, flow url.Values) {
 	state, nonce, verifier := rand.Text(), rand.Text(), oauth2.GenerateVerifier()
 	flow = url.Values{"state": {state}, "nonce": {nonce}, "verifier": {verifier}, "next": {next}}
 	options := []oauth2.AuthCodeOption{oidc.Nonce(nonce), oauth2.S256ChallengeOption(verifier)}
@@ -111,24 +129,26 @@ func isCallbackOf(flow, query url.Values) bool {
 
 // redeem exchanges an authorization code for tokens, and verifies the ID token.
 func (p *provider) redeem(ctx context.Context, code string, flow url.Values) (*oauth2.Token, *oidc.IDToken, error) {
-	op, config, err := p.discover(ctx)
+	document, err := p.discover(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	ctx = oidc.ClientContext(ctx, p.client)
-	token, err := config.Exchange(ctx, code, oauth2.VerifierOption(flow.Get("verifier")))
+	token, err := exchange(ctx, p.config(document), document.AuthMethods, code, flow.Get("verifier"))
 	if err != nil {
 		return nil, nil, stepError{"redeem the code", err}
 	}
 	raw, _ := token.Extra("id_token").(string)
-	idToken, err := op.Verifier(&oidc.Config{ClientID: p.ClientID}).Verify(ctx, raw)
-	if err == nil && (idToken.Nonce != flow.Get("nonce") || idToken.Subject == "") {
-		err = publicError("it has the wrong nonce or no subject")
+	idToken, err := verifyIDToken(ctx, p.verifier(ctx, document), raw, flow.Get("nonce"))
+	return token, idToken, err
+}
+
+func (p *provider) verifier(ctx context.Context, document *discoveryDocument) *oidc.IDTokenVerifier {
+	config := &oidc.Config{ClientID: p.ClientID}
+	if p.cacheKeys {
+		return document.Verifier(config)
 	}
-	if err != nil {
-		return nil, nil, stepError{"verify the ID token", err}
-	}
-	return token, idToken, nil
+	return document.VerifierContext(ctx, config)
 }
 
 type identity struct {

@@ -115,7 +115,7 @@ type Service struct {
 
 	secretKeys, flowKeys keyring.Ring // for tenants' providers
 	providerSlots        sync.Map     // of a tenant's id to a *fair.Places
-	discoveries          sync.Map     // of a tenant's id to a recentDiscovery
+	discoveries          sync.Map     // of a tenant's id to a *recentDiscovery
 }
 
 // New returns a Service. It does no I/O.

@@ -50,11 +50,11 @@ func (c *call) beginSSO(next, invite string, fresh bool) (string, error) {
 	if c.sso.Issuer == "" {
 		return "", errNoSSO
 	}
-	_, config, err := c.sso.discover(c.ctx)
+	document, err := c.sso.discover(c.ctx)
 	if err != nil {
 		return "", wire.Errorf(wire.BadGateway, "the identity provider is unavailable").Because(err)
 	}
-	to, flow := authorize(config, next, fresh)
+	to, flow := authorize(c.sso.config(document), next, fresh)
 	flow.Set("invite", invite)
 	c.setCookie(ssoCookie, flow.Encode(), ssoTTL)
 	return to, nil

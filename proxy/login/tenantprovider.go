@@ -107,7 +107,7 @@ func (s *Service) PrepareSSO(ctx context.Context, tenant uuid.UUID, issuer, secr
 		return nil, err
 	}
 	defer release()
-	if _, _, err := s.connect(tenantProvider{TenantID: tenant, Issuer: issuer}).discover(ctx); err != nil {
+	if _, err := s.connect(tenantProvider{TenantID: tenant, Issuer: issuer}).discover(ctx); err != nil {
 		return nil, badField("issuer", "is not usable: %s", publicCause(err))
 	}
 	if secret == "" {
@@ -146,25 +146,40 @@ func (s *Service) awaitProviderSlot(ctx context.Context, tenant uuid.UUID, clien
 	return slots.Leave, nil
 }
 
+// recentDiscovery is a result of discovery that is less than discoveryTTL old.
 type recentDiscovery struct {
 	provider uuid.UUID
-	expires  time.Time
-	config   *oauth2.Config
+	document *discoveryDocument
+	err      error
 }
 
-// recentConfig returns what is needed to start a login, or nil if discovery has failed. Anyone can start one, so both results are cached:
-// otherwise a flood could make the provider throttle the gateway.
-func (c *call) recentConfig(p tenantProvider) *oauth2.Config {
+// recentDocument returns the provider's discovery document, and records a new failure to read it. Anyone can start a login and
+// cause its callback, so failures are cached too: otherwise a flood could make the provider throttle the gateway.
+func (c *call) recentDocument(p tenantProvider) (*discoveryDocument, error) {
 	stored, _ := c.discoveries.Load(p.TenantID)
-	if recent, _ := stored.(recentDiscovery); recent.provider == p.ID && time.Now().Before(recent.expires) {
-		return recent.config
+	if recent, ok := stored.(*recentDiscovery); ok && recent.provider == p.ID {
+		return recent.document, recent.err
 	}
-	_, config, err := c.connect(p).discover(c.ctx)
+	document, err := c.connect(p).discover(c.ctx)
 	if err != nil {
 		c.recordProviderError(p, err)
 	}
-	c.discoveries.Store(p.TenantID, recentDiscovery{p.ID, time.Now().Add(discoveryTTL), config})
-	return config
+	cache, recent := &c.discoveries, &recentDiscovery{p.ID, document, err}
+	cache.Store(p.TenantID, recent)
+	time.AfterFunc(discoveryTTL, func() { cache.CompareAndDelete(p.TenantID, recent) })
+	return document, err
+}
+
+// claimScopes returns the listed scopes that have the name of a required claim. Some providers send a claim only for its scope,
+// and many refuse a scope that they do not know.
+func (p tenantProvider) claimScopes(document *discoveryDocument) (scopes []string) {
+	for name := range p.RequiredClaims {
+		if slices.Contains(document.Scopes, name) && !slices.Contains(baseScopes, name) {
+			scopes = append(scopes, name)
+		}
+	}
+	slices.Sort(scopes)
+	return scopes
 }
 
 // checkEndpoints keeps a document from sending browsers to a javascript: URL. The Fetcher checks the other endpoints again when it connects.
@@ -232,8 +247,6 @@ func publicCause(err error) string {
 		}
 	} else if _, ok := errors.AsType[*oidc.IssuerMismatchError](err); ok {
 		cause = "it names another issuer; the two must match exactly, including a trailing slash"
-	} else if _, ok := errors.AsType[*oidc.TokenExpiredError](err); ok {
-		cause = "it has expired; check the provider's clock"
 	}
 	if e, ok := errors.AsType[stepError](err); ok {
 		return "cannot " + e.step + ": " + cause

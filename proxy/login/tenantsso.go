@@ -20,6 +20,8 @@ type tenantFlow struct {
 	Secrets url.Values
 	Expires time.Time
 
+	HasClaimScopes bool `json:",omitzero"` // the request to the provider has scopes for required claims
+
 	// To link an account, one of LinkHash and Session is set. User is uuid.Nil for an invitation.
 	LinkHash      []byte `json:",omitzero"`
 	Session, User uuid.UUID
@@ -27,19 +29,23 @@ type tenantFlow struct {
 
 func (f tenantFlow) links() bool { return f.LinkHash != nil || f.Session != uuid.Nil }
 
-// beginTenantFlow returns the provider's login URL.
+// beginTenantFlow returns the provider's login URL. A flow that had scopes for required claims is repeated without them.
 func (c *call) beginTenantFlow(p tenantProvider, flow tenantFlow, next string, fresh bool) (to string, err error) {
 	release, err := c.awaitProviderSlot(c.ctx, p.TenantID, c.client())
 	if err != nil {
 		return "", err
 	}
 	defer release()
-	config := c.recentConfig(p)
-	if config == nil {
+	document, err := c.recentDocument(p)
+	if err != nil {
 		return "", wire.Errorf(wire.BadGateway, "your organization's identity provider is unavailable; try again later, or tell an owner")
 	}
-	to, flow.Secrets = authorize(config, next, fresh)
-	flow.Expires = time.Now().Add(ssoTTL)
+	var scopes []string
+	if !flow.HasClaimScopes {
+		scopes, flow.Expires = p.claimScopes(document), time.Now().Add(ssoTTL)
+	}
+	flow.HasClaimScopes = len(scopes) > 0
+	to, flow.Secrets = authorize(c.connect(p).config(document, scopes...), next, fresh)
 	plain, err := json.Marshal(flow)
 	c.setCookie(tenantCookie, base64.RawURLEncoding.EncodeToString(c.flowKeys.Encrypt(p.ID.String(), plain)), ssoTTL)
 	return to, err
@@ -83,6 +89,15 @@ func (c *call) finishTenantSSO() string {
 	if !ok {
 		return c.loginPage("sso_expired", nil)
 	}
+	query := c.r.URL.Query()
+	// A provider may list a scope that this client must not request, and send the claim without it. Not all report invalid_scope.
+	if query.Has("error") && flow.HasClaimScopes {
+		to, err := c.beginTenantFlow(p, flow, flow.Secrets.Get("next"), flow.Secrets.Has("fresh"))
+		if err != nil {
+			return c.tenantErrorPage(err)
+		}
+		return to
+	}
 	// The slot also covers the writes, since a provider can cause logins that cost no password hash.
 	release, err := c.awaitProviderSlot(c.ctx, p.TenantID, c.client())
 	if err != nil {
@@ -94,7 +109,6 @@ func (c *call) finishTenantSSO() string {
 		c.recordProviderError(p, cause)
 		return c.loginPage(code, nil)
 	}
-	query := c.r.URL.Query()
 	if query.Get("error") == "access_denied" {
 		return fail("sso_denied", refusalOf(query))
 	} else if query.Has("error") {
@@ -104,8 +118,13 @@ func (c *call) finishTenantSSO() string {
 	if err != nil {
 		return fail("sso_provider", publicError("cannot decrypt the client secret; enter it again"))
 	}
+	document, err := c.recentDocument(p)
+	if err != nil {
+		return fail("sso_provider", err)
+	}
 	client, requests := c.connect(p), &failureRecorder{RoundTripper: c.opts.Fetcher}
 	client.ClientSecret, client.client.Transport = string(secret), requests
+	client.discovered.Store(document)
 	ctx := context.WithoutCancel(c.ctx) // the request for the keys would outlive a cancellation, and with it the slot
 	token, idToken, err := client.redeem(ctx, query.Get("code"), flow.Secrets)
 	if err != nil {

@@ -237,6 +237,7 @@ func TestTenantProviderInvitesNewcomers(t *testing.T) {
 	t.Parallel()
 	mail := smtptest.New(t)
 	op, p := startTenantSSO(t, mail), newRogueProvider(t)
+	p.misbehave(m{"userinfo_endpoint": p.URL + "/userinfo"}, nil) // before a gateway caches the document
 	acme := op.newSSOTenant(p)
 	acme.configure(400, m{"join": m{"cluster": acme.slug, "role": "admin"}}).has(`{"field": "join.role"}`)
 	acme.configure(400, m{"join": m{"cluster": "demo", "role": "viewer"}}).has(`{"field": "join.cluster"}`)

@@ -33,16 +33,17 @@ const (
 // rogueProvider is an OpenID provider that asserts whatever a test asks for. Its authorization code is the ID token.
 type rogueProvider struct {
 	*httptest.Server
-	key ed25519.PrivateKey
 
 	mu       sync.Mutex
+	key      ed25519.PrivateKey          // changed only between logins
+	requests map[string]int              // by path, since the last call of misbehave
 	document m                           // overrides fields of the discovery document
 	handlers map[string]http.HandlerFunc // override paths
 }
 
 func newRogueProvider(t *testing.T) *rogueProvider {
-	p := &rogueProvider{}
-	_, p.key, _ = ed25519.GenerateKey(nil)
+	p := &rogueProvider{requests: map[string]int{}}
+	p.rotateKey()
 	p.Server = httptest.NewServer(p)
 	t.Cleanup(p.Close)
 	return p
@@ -53,11 +54,27 @@ func (p *rogueProvider) misbehave(document m, handlers map[string]http.HandlerFu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.document, p.handlers = document, handlers
+	clear(p.requests)
+}
+
+func (p *rogueProvider) rotateKey() (old ed25519.PrivateKey) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	old = p.key
+	_, p.key, _ = ed25519.GenerateKey(nil)
+	return old
+}
+
+func (p *rogueProvider) requestCounts() map[string]int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.requests)
 }
 
 func (p *rogueProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
-	document, handler := p.document, p.handlers[r.URL.Path]
+	document, handler, key := p.document, p.handlers[r.URL.Path], p.key
+	p.requests[r.URL.Path]++
 	p.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
 	var out m
@@ -72,7 +89,7 @@ func (p *rogueProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		maps.Copy(out, document)
 	case r.URL.Path == "/keys":
-		out = m{"keys": []m{{"kty": "OKP", "crv": "Ed25519", "x": base64.RawURLEncoding.EncodeToString(p.key.Public().(ed25519.PublicKey))}}}
+		out = m{"keys": []m{{"kty": "OKP", "crv": "Ed25519", "x": base64.RawURLEncoding.EncodeToString(key.Public().(ed25519.PublicKey))}}}
 	case secret != providerSecret:
 		w.WriteHeader(http.StatusUnauthorized)
 		out = m{"error": "invalid_client", "error_description": "wrong secret " + secret + r.FormValue("client_secret")}
@@ -146,6 +163,17 @@ func (x ssoTenant) configure(status int, changes m) adminReply {
 	return x.op.want(status, "PUT /tenants/"+x.slug+"/sso", settings)
 }
 
+// forgetDiscovery restores a correct provider and registers a new client, for which no gateway has cached a discovery document.
+func (x ssoTenant) forgetDiscovery() {
+	x.op.t.Helper()
+	x.provider.misbehave(nil, nil)
+	x.configure(200, m{"client_id": rand.Text()})
+}
+
+func (x ssoTenant) loginURL() string {
+	return x.op.proc.Credentials.GatewayURL + "/auth/sso/" + x.slug + "/start"
+}
+
 func (x ssoTenant) lastError() string {
 	return decode[struct {
 		LastError struct{ Cause string } `json:"last_error"`
@@ -192,9 +220,7 @@ func (v visitor) open(address string) string {
 	return resp.Header.Get("Location")
 }
 
-func (v visitor) begin() string {
-	return v.open(v.proc.Credentials.GatewayURL + "/auth/sso/" + v.slug + "/start")
-}
+func (v visitor) begin() string { return v.open(v.loginURL()) }
 
 // landsOn expects a page of the dashboard or, for a code that begins with sso_ or totp_, the login page with that error.
 func (v visitor) landsOn(page, callback string) visitor {

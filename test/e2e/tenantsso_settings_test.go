@@ -6,11 +6,15 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/smtptest"
@@ -108,21 +112,20 @@ func TestTenantProviderReachesNoInternalAddress(t *testing.T) {
 	acme := op.newSSOTenant(p)
 	acme.configure(400, m{"issuer": target}).has(`{"field": "issuer"}`)
 	for _, endpoint := range []string{"token_endpoint", "jwks_uri", "userinfo_endpoint"} {
-		p.misbehave(nil, nil)
-		v := acme.visitor()
-		callback := p.callback(t, v.begin(), m{"sub": "s"})
+		acme.forgetDiscovery()
 		p.misbehave(m{endpoint: target}, nil) // also after the settings were checked
-		v.landsOn("sso_provider", callback)
+		acme.visitor().landsOn("sso_provider", acme.loginURL())
 		acme.configure(400, nil).has(`{"field": "issuer"}`)
 	}
 	for path, page := range map[string]string{discoveryPath: "sso_provider", "/token": "sso_provider", "/keys": "sso_provider", "/userinfo": "sso_unlinked"} {
 		for _, handler := range []http.HandlerFunc{redirect, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 1<<20+1)) }} {
-			p.misbehave(nil, nil)
-			acme.configure(200, nil)
-			v := acme.visitor()
-			callback := p.callback(t, v.begin(), m{"sub": "s"})
+			acme.forgetDiscovery()
 			p.misbehave(m{"userinfo_endpoint": p.URL + "/userinfo"}, map[string]http.HandlerFunc{path: handler})
-			v.landsOn(page, callback)
+			if path == discoveryPath {
+				acme.visitor().landsOn(page, acme.loginURL())
+			} else {
+				acme.visitor().signOn(page, m{"sub": "s"})
+			}
 			if got := acme.lastError(); !strings.Contains(got, "redirect") && !strings.Contains(got, "longer than") {
 				t.Errorf("%s: the last error is %q", path, got)
 			}
@@ -160,7 +163,7 @@ func TestStalledTenantProviderHoldsFewRequestsAndNoOtherTenant(t *testing.T) {
 	}
 	var held atomic.Int32
 	release := make(chan struct{})
-	p.misbehave(nil, map[string]http.HandlerFunc{discoveryPath: func(http.ResponseWriter, *http.Request) {
+	p.misbehave(nil, map[string]http.HandlerFunc{"/token": func(http.ResponseWriter, *http.Request) {
 		held.Add(1)
 		<-release
 	}})
@@ -201,6 +204,80 @@ func TestAnonymousVisitorsCannotFloodATenantProvider(t *testing.T) {
 	acme.provider = newRogueProvider(t)
 	acme.configure(200, nil)
 	acme.newLinkedMember() // the failure does not apply to another provider
+}
+
+func TestTenantCallbacksReuseDiscoveryButNotKeys(t *testing.T) {
+	t.Parallel()
+	p := newRogueProvider(t)
+	acme := startTenantSSO(t, nil).newSSOTenant(p)
+	email, _ := acme.newLinkedMember()
+	oldKey := p.rotateKey()
+	acme.visitor().signOn("", m{"sub": email})
+	v := acme.visitor()
+	v.landsOn("sso_provider", p.signedCallback(t, v.begin(), m{"sub": email}, jwt.SigningMethodEdDSA, oldKey))
+
+	acme.forgetDiscovery()
+	p.misbehave(m{"token_endpoint_auth_methods_supported": []string{"client_secret_basic", "client_secret_post"}},
+		map[string]http.HandlerFunc{"/token": func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(http.StatusBadRequest)
+			_, _ = w.Write([]byte(`{"error": "invalid_grant"}`))
+		}})
+	const logins = 20
+	start := time.Now()
+	for range logins {
+		acme.visitor().signOn("sso_provider", nil)
+	}
+	discoveries := 1 + int(time.Since(start)/(10*time.Second))
+	if got := p.requestCounts(); got[discoveryPath] > discoveries || got["/token"] != logins || got["/keys"] != 0 {
+		t.Errorf("%d unknown codes caused the requests %v", logins, got)
+	}
+}
+
+func TestRequiredClaimsAskForTheirScopes(t *testing.T) {
+	t.Parallel()
+	p := newRogueProvider(t)
+	p.misbehave(m{"scopes_supported": []string{"openid", "email", "profile", "groups"}}, nil)
+	acme := startTenantSSO(t, nil).newSSOTenant(p)
+	email, _ := acme.op.newMember(acme.slug, "viewer")
+	wantScope := func(loginURL, want string) url.Values {
+		t.Helper()
+		to, err := url.Parse(loginURL)
+		noError(t, err)
+		if got := to.Query().Get("scope"); got != want {
+			t.Fatalf("%s has the scope %q, want %q", loginURL, got, want)
+		}
+		return to.Query()
+	}
+	refusal := func(request url.Values, code string) string {
+		return request.Get("redirect_uri") + "?error=" + code + "&state=" + request.Get("state")
+	}
+	v := acme.visitor()
+	v.landsOn("sso_denied", refusal(wantScope(v.begin(), "openid email"), "access_denied"))
+
+	claims := m{"sub": email, "groups": "queues", "hd": "example.com", "email": email}
+	acme.configure(200, m{"required_claims": m{"groups": "queues", "hd": "example.com", "email": email}})
+
+	// The client may not request the scope. The second attempt is still a fresh login that links the account.
+	v = acme.visitor().withPassword(email)
+	first := wantScope(v.post(200, "/auth/sso/link", m{}).text("url"), "openid email groups")
+	second := v.open(refusal(first, "invalid_scope"))
+	if prompt := wantScope(second, "openid email").Get("prompt"); prompt != "login" {
+		t.Errorf("the second attempt has the prompt %q", prompt)
+	}
+	v.landsOn("sso_expired", refusal(first, "invalid_scope"))
+	v.landsOn("account", p.callback(t, second, claims))
+	if cause := acme.lastError(); cause != "" {
+		t.Errorf("a login that succeeded left the error %q", cause)
+	}
+	acme.visitor().signOn("", claims)
+
+	// The second attempt needs the claims too, and is the last.
+	retry := func(v visitor) string {
+		return v.open(refusal(wantScope(v.begin(), "openid email groups"), "access_denied"))
+	}
+	v = acme.visitor()
+	v.landsOn("sso_denied", p.callback(t, retry(v), m{"sub": email, "hd": "example.com", "email": email})).isLoggedOut()
+	v.landsOn("sso_denied", refusal(wantScope(retry(v), "openid email"), "access_denied"))
 }
 
 func TestOptionalTenantSSOKeepsAnOwnerWithAPassword(t *testing.T) {
