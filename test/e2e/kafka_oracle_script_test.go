@@ -117,6 +117,7 @@ func (r *oracleRun) produce() {
 		req := produceRequest(acks, oracleTimeout, batch)
 		req.Topics[0].Topic, req.Topics[0].Partitions[0].Partition = r.name(topic), partition
 		r.ask(what, req)
+		r.noteClose("Produce " + what)
 	}
 	plain := oracleBatch(-1, -1)
 	produce("first", "t", 0, -1, plain)

@@ -167,6 +167,17 @@ func (r *oracleRun) ask(what string, req kmsg.Request) kmsg.Response {
 	return r.note(what, resp)
 }
 
+// noteClose records whether the server has closed the connection after its last response, and reconnects if so.
+func (r *oracleRun) noteClose(what string) {
+	r.Helper()
+	_, err := r.conn.exchange(&kmsg.ApiVersionsRequest{})
+	if errors.Is(err, io.EOF) {
+		r.fields[what+": connection"], r.conn = "closed", r.connect(r.c.full)
+		return
+	}
+	r.ok(err)
+}
+
 func (r *oracleRun) note(what string, resp kmsg.Response) kmsg.Response {
 	key := kmsg.Key(resp.Key())
 	if r.sent[key] == nil {
