@@ -44,7 +44,7 @@ test('an owner sets up a provider, links it and logs in by the organization’s 
       await ui.expectAccessible();
       await ui.submit('Save', { Issuer: provider.issuer, 'Required claims': 'email' });
       await ui.expectError('name=value');
-      await ui.save('Save', { 'Required claims': `email = ${owner}` });
+      await ui.save('Save', { 'Required claims': `email = ${owner}\ngroups=queues` });
       await expect(ui.main).toContainText(`email=${owner}`);
       await ui.expectUsableEverywhere();
       await ui.logOut();

@@ -6,22 +6,25 @@ import Provider from 'oidc-provider';
 import { SMTPServer } from 'smtp-server';
 import type { Client } from './server';
 
-/** An OpenID provider that logs every browser in as `email`. */
+/** An OpenID provider that logs every browser in as `email`. It sends `groups` only for that scope. */
 export async function startIdentityProvider(gateway: string, email: string, path = '/auth/oidc/callback') {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const issuer = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const provider = new Provider(issuer, {
     clients: [{ client_id: 'queengate', client_secret: 'secret', redirect_uris: [gateway + path] }],
-    claims: { email: ['email', 'email_verified'], profile: ['name'] },
+    claims: { email: ['email', 'email_verified'], profile: ['name'], groups: ['groups'] },
     conformIdTokenClaims: false,
     cookies: { keys: ['test'] },
     features: { devInteractions: { enabled: false } },
     ttl: { AccessToken: 600, Grant: 600, IdToken: 600, Interaction: 600, Session: 600 },
-    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, email, email_verified: true }) }),
+    findAccount: (_, sub) => ({
+      accountId: sub,
+      claims: () => ({ sub, email, email_verified: true, groups: ['queues'] }),
+    }),
   });
   const grant = new provider.Grant({ accountId: email, clientId: 'queengate' });
-  grant.addOIDCScope('openid email profile');
+  grant.addOIDCScope('openid email profile groups');
   const result = { login: { accountId: email }, consent: { grantId: await grant.save() } };
   const serve = provider.callback();
   server.on('request', (request, response) => {
