@@ -109,7 +109,7 @@ type exchange struct {
 	authorized  bool              // checkAccess has passed
 	waitsItself bool              // its client is an SDK that pauses after this refusal
 	firstOnConn bool              // the connection was opened for it
-	wasRefused  bool              // the connection has had a refusal
+	sawRefusal  bool              // the client has received a refusal on this connection
 	pause       time.Duration     // since the connection's last response
 	finished    time.Time         // when it was answered
 	held        time.Duration     // the delay that holdRefusal has yet to spend
@@ -126,8 +126,8 @@ type exchange struct {
 
 // beginExchange resets the connection's exchange for a new request.
 func (c *clientConn) beginExchange() {
-	now, last, wasRefused := time.Now(), c.ex.finished, c.ex.wasRefused
-	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client, firstOnConn: last.IsZero(), wasRefused: wasRefused}
+	now, last, sawRefusal := time.Now(), c.ex.finished, c.ex.sawRefusal
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client, firstOnConn: last.IsZero(), sawRefusal: sawRefusal}
 	if !last.IsZero() {
 		c.ex.pause = now.Sub(last)
 	}

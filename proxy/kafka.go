@@ -139,6 +139,7 @@ func (s *kafkaSession) EndRequest(start time.Time, size int, closes bool, retryA
 	ex, now := &s.ex, time.Now()
 	if !s.served && (retryAt.IsZero() || retryAt.After(now)) {
 		ex.firstOnConn, ex.pause = s.lastEnd.IsZero(), now.Sub(cmp.Or(s.lastEnd, start))
+		ex.sawRefusal = true // a Kafka response is sent before the delay
 		delay = s.gateway.chargeRefusal(ex, max(size, ex.bytesIn), closes, max(0, retryAt.Sub(now)))
 	}
 	s.served, s.lastEnd = false, now.Add(delay)

@@ -126,7 +126,7 @@ func TestLongestDelayOfARefusal(t *testing.T) {
 		"Retry-After has a part of a second": {bytes: large, retryAfter: 2500 * ms, want: 2 * time.Second},
 	} {
 		for range 100 { // long delays are random
-			ex := &exchange{cluster: w.cluster, authorized: true, firstOnConn: c.newConn, wasRefused: !c.first, pause: c.pause}
+			ex := &exchange{cluster: w.cluster, authorized: true, firstOnConn: c.newConn, sawRefusal: !c.first, pause: c.pause}
 			if got := w.gateway.chargeRefusal(ex, c.bytes, false, c.retryAfter); got > c.want || got < min(c.want, time.Second) {
 				t.Fatalf("%s: delay %v, want up to %v", name, got, c.want)
 			}
@@ -139,8 +139,8 @@ func TestADelayAddsNothingToTheRetryAfterHeader(t *testing.T) {
 	w := setup(t, options{config: holding(time.Second)})
 	w.spendBudget()
 	for wait := 1010 * time.Millisecond; wait < 6*time.Second; wait += 10 * time.Millisecond {
-		for _, wasRefused := range []bool{false, true} {
-			delay := w.gateway.chargeRefusal(&exchange{cluster: w.cluster, authorized: true, wasRefused: wasRefused}, 0, false, wait)
+		for _, sawRefusal := range []bool{false, true} {
+			delay := w.gateway.chargeRefusal(&exchange{cluster: w.cluster, authorized: true, sawRefusal: sawRefusal}, 0, false, wait)
 			if total := delay + wholeSeconds(wait-delay); delay < time.Second || total < wait || total > wholeSeconds(wait) {
 				t.Fatalf("a wait of %v takes %v after a delay of %v", wait, total, delay)
 			}

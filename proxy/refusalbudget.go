@@ -34,7 +34,7 @@ func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryA
 		cost += fair.ConnectionCost
 	}
 	longest := g.longestDelay(ex, cost, retryAfter)
-	ex.wasRefused = true
+	ex.sawRefusal = true
 	if longest <= 0 {
 		return 0
 	}
@@ -62,7 +62,7 @@ func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryA
 func (g *Gateway) longestDelay(ex *exchange, cost int64, retryAfter time.Duration) time.Duration {
 	hold := g.cfg.RefusalHold
 	longest := time.Duration(longestHolds) * min(hold, time.Duration(cost)*hold-ex.pause)
-	if !ex.wasRefused { // a client with a short timeout must see the cause, or it would only reconnect
+	if !ex.sawRefusal { // a client with a short timeout must see the cause, or it would only reconnect
 		longest = min(longest, hold)
 	}
 	switch {
