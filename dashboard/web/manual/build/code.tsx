@@ -9,6 +9,7 @@ import json from 'highlight.js/lib/languages/json';
 import php from 'highlight.js/lib/languages/php';
 import powershell from 'highlight.js/lib/languages/powershell';
 import python from 'highlight.js/lib/languages/python';
+import ruby from 'highlight.js/lib/languages/ruby';
 import rust from 'highlight.js/lib/languages/rust';
 import sql from 'highlight.js/lib/languages/sql';
 import typescript from 'highlight.js/lib/languages/typescript';
@@ -17,7 +18,23 @@ import type { MarkedToken, Tokens } from 'marked';
 import type { ComponentChildren } from 'preact';
 import { exampleAddress } from './page';
 
-const grammars = { bash, csharp, go, http, java, javascript, json, php, powershell, python, rust, sql, typescript, yaml };
+const grammars = {
+  bash,
+  csharp,
+  go,
+  http,
+  java,
+  javascript,
+  json,
+  php,
+  powershell,
+  python,
+  ruby,
+  rust,
+  sql,
+  typescript,
+  yaml,
+};
 for (const [name, grammar] of Object.entries(grammars)) hljs.registerLanguage(name, grammar);
 hljs.registerAliases('shell', { languageName: 'bash' });
 
