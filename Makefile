@@ -6,7 +6,7 @@ BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 GOTEST := scripts/gotest.sh
 PROGRESS := scripts/progress.sh
-ALL_TAGS := system,long,compat,deploy,django,dotnet,rust,celery
+ALL_TAGS := system,long,compat,deploy,django,dotnet,rust,celery,adapters
 WEB := dashboard/web
 MANUAL := internal/manual/static/dist
 KAFKAJS := test/e2e/testdata/kafka
@@ -25,7 +25,7 @@ SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 .PHONY: FORCE help build dashboard manual sdk-packages run install dist cross compat compat/quick fuzz bench
 .PHONY: test test/rest test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
-.PHONY: test/sdk test/celery test/django test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
+.PHONY: test/sdk test/celery test/django test/adapters test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
 .PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup ci-setup sdk-setup test-setup
 
 # With -trimpath, all checkouts share Go's build cache. Checks get the flags of the tests, and share their packages.
@@ -254,6 +254,10 @@ test/sdk: sdk-setup ## only the conformance suite of the SDKs, and their package
 test/django: sdk-packages bin/django/.packages ## the backend for Django's tasks; needs micromamba
 	@scripts/need.sh postgres curl jq
 	$(GOTEST) django $(ARGS)
+
+test/adapters: ## the manual's Laravel driver and Rails adapter, with Debian's packages of both frameworks
+	@scripts/need.sh postgres openssl php laravel php-fpm nginx rails
+	$(GOTEST) adapters -parallel 3 $(ARGS)
 
 test/node: sdk-setup $(FRAMEWORKS)/node_modules/.packages sdk/conformance/testdata/undici/node_modules/.packages ## the TypeScript SDK on the maintained Node releases; needs micromamba
 	@scripts/need.sh postgres

@@ -20,7 +20,7 @@ GOFLAGS=$("$root/scripts/goflags.sh")
 export GOFLAGS
 # A group may use the helpers of the cheaper groups.
 case $group in
-celery | django | dotnet | long | rust) helpers=system ;;
+adapters | celery | django | dotnet | long | rust) helpers=system ;;
 compat) helpers=system,long ;;
 *) helpers="" ;;
 esac
