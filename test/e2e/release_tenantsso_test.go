@@ -65,7 +65,8 @@ func gatewayWithoutTenantSSOKeepsItsRules(t *testing.T, rel release) {
 	viaOld.adminClient = atOld(v.adminClient)
 	viaOld.post(200, "/auth/oidc/totp", m{"code": code()})
 	v.get("/auth/me").has(`{"sso_session": true}`)
-	anonymous.want(200, "POST /auth/reset", m{"token": op.want(200, "POST /users/"+linked+"/reset", nil).linkToken(), "password": otherPassword})
+	resetToken := op.want(200, "POST /users/"+linked+"/reset", nil).linkToken()
+	anonymous.want(200, "POST /auth/reset", m{"token": resetToken, "password": otherPassword})
 	v.isLoggedOut()
 	acme.visitor().signOn("sso_unlinked", m{"sub": linked})
 
