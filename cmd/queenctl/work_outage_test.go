@@ -3,12 +3,18 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
+
+	"golang.org/x/net/netutil"
+	"golang.org/x/time/rate"
 
 	"github.com/queengate/queengate/client"
 )
@@ -56,16 +62,12 @@ func (a *proxiedApp) checkRan(t *testing.T, want string) {
 
 func TestWorkPausesWhileAProxyReportsAnOutage(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		post, head int
-		retryAfter string
-	}{
-		"bad gateway":             {502, 502, ""},
-		"maintenance":             {503, 503, ""},
-		"maintenance with a time": {503, 503, "1"},
-		"static maintenance page": {405, 503, ""},
-		"gateway timeout":         {504, 504, ""},
-		"CDN":                     {521, 521, ""},
+	for name, c := range map[string]struct{ post, head int }{
+		"bad gateway":             {502, 502},
+		"maintenance":             {503, 503},
+		"static maintenance page": {405, 503},
+		"gateway timeout":         {504, 504},
+		"CDN":                     {521, 521},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -74,7 +76,6 @@ func TestWorkPausesWhileAProxyReportsAnOutage(t *testing.T) {
 			var app proxiedApp
 			var heads atomic.Int64
 			p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
-				rw.Header().Set("Retry-After", c.retryAfter)
 				switch {
 				case heads.Load() >= 5:
 					app.handle(rw, r)
@@ -155,6 +156,106 @@ func TestWorkKeepsWorkingIfEveryHeadGets503(t *testing.T) {
 			p.checkOutput("respond to HEAD with 405", 1)
 		})
 	}
+}
+
+// More jobs fail than an ordinary trial has, and they are due again in each one.
+func TestWorkReachesAHealthyJobBehindManyThatGet503(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--unordered", "--retry-limit", "0")
+	const bad = 25
+	for i := range bad {
+		w.push(fmt.Sprint("bad-", i))
+	}
+	w.push("healthy")
+	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Queen-Job-Id") != "healthy" {
+			rw.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	w.awaitFinished(bad)
+	p.checkOutput("respond to HEAD with 405", 1)
+}
+
+func TestWorkSendsNoHeadAfterTheHandlersOwnError(t *testing.T) {
+	t.Parallel()
+	for name, header := range map[string]http.Header{
+		"postponed": {"Retry-After": {"0"}},
+		"from Node": {"Keep-Alive": {"timeout=5"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, "--retry-limit", "1")
+			w.push("a")
+			var requests atomic.Int64
+			w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+				if r.Method != http.MethodPost {
+					t.Errorf("got a %s", r.Method)
+				}
+				if requests.Add(1) == 1 {
+					maps.Copy(rw.Header(), header)
+					rw.WriteHeader(http.StatusServiceUnavailable)
+				}
+			})
+			w.awaitFinished(0)
+		})
+	}
+}
+
+// The slow job occupies the application, so the HEAD requests fail too.
+func TestWorkReleasesAJobOnlyOnceAfterAProxysTimeout(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "1")
+	w.push("504")
+	app := proxiedApp{headStatus: http.StatusGatewayTimeout}
+	w.workEndpoint(app.handle, "--expect", "204")
+	w.awaitFinished(1)
+	app.checkRan(t, "504 504 504")
+}
+
+func TestWorkChecksAServerThatServesOneConnectionAtATime(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "0")
+	w.push("503", "a")
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var app proxiedApp
+	server := &http.Server{Handler: http.HandlerFunc(app.handle)}
+	go func() { _ = server.Serve(netutil.LimitListener(ln, 1)) }()
+	t.Cleanup(func() { server.Close() })
+	p := w.work("--post", "http://"+ln.Addr().String())
+	w.awaitFinished(1)
+	p.checkOutput(pausing, 0)
+}
+
+// The limit allows a request a second, and responds to the others with 503, as nginx does.
+func TestWorkLeavesAProxysRateLimitToTheJobs(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "0")
+	w.push("a", "b", "c")
+	var app proxiedApp
+	limit := rate.NewLimiter(rate.Every(time.Second), 1)
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if !limit.Allow() {
+			rw.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		app.handle(rw, r)
+	})
+	w.awaitFinished(0)
+	app.checkRan(t, "a b c")
+}
+
+func TestWorkWarnsOfAnEndpointThatPostponesEveryJob(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--unordered")
+	w.push("a", "b", "c", "d")
+	p := w.workEndpoint(func(rw http.ResponseWriter, _ *http.Request) {
+		rw.Header().Set("Retry-After", "0")
+		rw.WriteHeader(http.StatusTooManyRequests)
+	}, "--concurrency", "4")
+	p.awaitOutput("keeps postponing jobs")
 }
 
 // A job from before the outage finishes during it, which must not make the worker distrust its HEAD requests. The application then

@@ -53,6 +53,8 @@ type endpoint struct {
 	EndpointOptions
 	outage         outage
 	webPageWarning sync.Once
+	postponements  atomic.Int64 // since the last other response
+	busyWarning    sync.Once
 
 	// Neither follows redirects, uses a proxy or limits the time of a response.
 	pooled, unpooled *http.Transport
@@ -189,14 +191,10 @@ func (e *endpoint) handleResponse(ctx context.Context, a attempt, resp *http.Res
 	if result == nil && a.duringOutage {
 		e.completedDuringOutage(ctx)
 	}
-	if !suggestsOutage(resp.StatusCode) {
+	if !e.suggestsOutage(resp) {
 		return result
 	}
-	release := e.releaseIfOutage(ctx, a, resp.StatusCode, pause)
-	if _, postponed := retryAfter(resp); postponed || release == nil {
-		return result
-	}
-	return release
+	return cmp.Or(e.releaseIfOutage(ctx, a, resp.StatusCode, pause), result)
 }
 
 func (e *endpoint) rememberUnanswered(m *client.Message) {

@@ -20,13 +20,17 @@ import (
 
 const (
 	headTimeout = 10 * time.Second
+	// resumeWait follows the HEAD that ends a pause. A proxy's rate limit, which responds with 503, has just been spent on it.
+	resumeWait = time.Second
 
 	// The wait for the next trial is as long as the outage has lasted, within these bounds.
 	minTrialWait = 5 * time.Second
 	maxTrialWait = time.Minute
 	// A trial ends after trialJobs errors. Its jobs are postponed by trialDelay, so that it reaches the jobs behind them.
-	trialJobs  = 10
-	trialDelay = 5 * time.Second
+	// Later trials meet the same jobs again, so the first is larger unless HEAD is known to work.
+	trialJobs      = 10
+	firstTrialJobs = 100
+	trialDelay     = 5 * time.Second
 
 	// maxUnprovenOutage keeps a job from blocking its partition for ever, if its handler rejects both that job and every HEAD.
 	// It does not apply with --expect, which no handler written for 0.9.0 uses.
@@ -40,6 +44,7 @@ type outage struct {
 	mu        sync.Mutex
 	since     time.Time // zero unless the application seems to be down
 	trialLeft int       // errors until the worker pauses again
+	hadTrial  bool
 
 	headWorks   bool // a HEAD has reached the application
 	headUseless bool // none has, although the application completes jobs
@@ -50,9 +55,19 @@ func unavailable(status int) bool {
 	return status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout || status >= 520 && status <= 530
 }
 
-// suggestsOutage reports whether a job's status needs a check. nginx responds to a POST for a static maintenance page with 405.
-func suggestsOutage(status int) bool {
-	return unavailable(status) || status == http.StatusMethodNotAllowed
+// timedOut reports whether a proxy uses a status for an application that has not responded in time.
+func timedOut(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
+
+// suggestsOutage reports whether a job's response needs a check.
+func (e *endpoint) suggestsOutage(resp *http.Response) bool {
+	_, postponed := retryAfter(resp)
+	// Only Node's own server sends this pair. It exits if a handler throws, as one written for 0.9.0 may for a HEAD.
+	fromNode := resp.Header.Get("Keep-Alive") != "" && resp.Header.Get("Server") == ""
+	if postponed || fromNode && e.Expect == 0 {
+		return false
+	}
+	// nginx responds to a POST for a static maintenance page with 405.
+	return unavailable(resp.StatusCode) || resp.StatusCode == http.StatusMethodNotAllowed
 }
 
 // head returns an error if the application seems to be down. The request has neither the query nor the headers of a job's request,
@@ -81,6 +96,7 @@ func (e *endpoint) head(ctx context.Context) error {
 func (e *endpoint) check(ctx context.Context, n int) (failed int) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
+	e.pooled.CloseIdleConnections() // a server with one thread serves no other connection while one is open
 	for range n {
 		if e.head(ctx) != nil {
 			failed++
@@ -109,6 +125,13 @@ func headCount() int { return 2 + rand.N(2) }
 func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, pause func(error)) (release error) {
 	if _, headUseless := e.outage.state(); headUseless {
 		return nil
+	}
+	// A job that is too slow keeps running in the application, and can make the HEAD requests fail itself.
+	if timedOut(status) {
+		if !a.releasable {
+			return nil
+		}
+		e.rememberUnanswered(a.Message)
 	}
 	sent := headCount()
 	failed := e.check(ctx, sent)
@@ -170,7 +193,12 @@ func (e *endpoint) awaitApplication(ctx context.Context) {
 		}
 		since, _ = e.outage.state()
 	}
-	if !since.IsZero() && ctx.Err() == nil {
+	if since.IsZero() {
+		select {
+		case <-time.After(resumeWait):
+		case <-ctx.Done():
+		}
+	} else if ctx.Err() == nil {
 		e.Log.Info("the application still seems unavailable; trying a few jobs", "host", e.URL.Host)
 		e.outage.startTrial()
 	}
@@ -188,7 +216,7 @@ func (o *outage) confirm() (began, inTrial bool, unproven time.Duration) {
 	defer o.mu.Unlock()
 	began = o.since.IsZero()
 	if began {
-		o.since, o.trialLeft = time.Now(), 0
+		o.since, o.trialLeft, o.hadTrial = time.Now(), 0, false
 	}
 	if !o.headWorks {
 		unproven = time.Since(o.since)
@@ -201,6 +229,10 @@ func (o *outage) startTrial() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.trialLeft = trialJobs
+	if !o.hadTrial && !o.headWorks {
+		o.trialLeft = firstTrialJobs
+	}
+	o.hadTrial = true
 }
 
 func (o *outage) end() bool {

@@ -22,6 +22,7 @@ func (e *endpoint) result(resp *http.Response) error {
 	code := resp.StatusCode
 	status := fmt.Errorf("HTTP %d", code)
 	delay, postponed := retryAfter(resp)
+	e.warnOfBusyEndpoint(postponed)
 	switch {
 	case code/100 == 2 && e.Expect != 0 && code != e.Expect:
 		status = fmt.Errorf("%w instead of the expected %d", status, e.Expect)
@@ -38,6 +39,22 @@ func (e *endpoint) result(resp *http.Response) error {
 		return client.Snooze(delay)
 	}
 	return failure(status, start)
+}
+
+// warnOfBusyEndpoint only warns, because a worker that slowed down would let postponed jobs hold up the others.
+func (e *endpoint) warnOfBusyEndpoint(postponed bool) {
+	const inARow = 100
+	if !postponed {
+		e.postponements.Store(0)
+		return
+	}
+	if e.postponements.Add(1) < inARow {
+		return
+	}
+	e.busyWarning.Do(func() {
+		e.Log.Warn("the endpoint keeps postponing jobs, which uses the plan's request rate; "+
+			"give the queue a rate limit, or send a longer Retry-After", "host", e.URL.Host)
+	})
 }
 
 // warnOfWebPage only warns, because a working PHP handler sends the same status and type by default.
