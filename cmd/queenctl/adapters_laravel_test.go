@@ -153,14 +153,26 @@ func TestLaravelCountsNoAttemptForABrokenRelease(t *testing.T) {
 	a.checkJournal("order: attempt 1 on default: ok\n")
 }
 
-func TestLaravelCompletesAJobThatFlushes(t *testing.T) {
+func TestLaravelRunsAJobOnceThatSendsOutput(t *testing.T) {
 	t.Parallel()
 	a := newLaravel(t)
 	a.startServer()
 	a.startWorker("default")
 	a.enqueue("order", "flush")
 	a.awaitCounts("default", wire.JobCounts{})
-	a.checkJournal("order: attempt 1 on default: flush\n")
+	a.enqueue("export", "take over the output")
+	a.awaitCounts("default", wire.JobCounts{})
+	a.checkJournal("export: attempt 1 on default: take over the output\norder: attempt 1 on default: flush\n")
+}
+
+func TestLaravelRecordsAJobThatFailsInATransaction(t *testing.T) {
+	t.Parallel()
+	a := newLaravel(t)
+	a.startServer()
+	a.startWorker("default")
+	a.enqueue("order", "throw in a transaction")
+	a.awaitCounts("default", wire.JobCounts{})
+	a.command("sql", "SELECT queue FROM failed_jobs").awaitOutput(`[{"queue":"default"}]`)
 }
 
 func TestLaravelReadsAQueuesSize(t *testing.T) {

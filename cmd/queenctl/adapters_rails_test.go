@@ -74,6 +74,16 @@ func TestRailsReplaysADeadLetter(t *testing.T) {
 	a.checkJournal(strings.Repeat("order: attempt 1 on default: throw until fixed\n", 2))
 }
 
+func TestRailsMakesADeadLetterOfAJobThatAborts(t *testing.T) {
+	t.Parallel()
+	a := newRails(t)
+	a.startServer()
+	a.startWorker("default")
+	a.enqueue("order", "abort")
+	a.checkError("dead", "SystemExit: no configuration")
+	a.checkJournal("order: attempt 1 on default: abort\n")
+}
+
 // Only the refusal of a job's own retry lets Queengate repeat the job.
 func TestRailsFailsAJobWhoseOtherPushIsRefused(t *testing.T) {
 	t.Parallel()

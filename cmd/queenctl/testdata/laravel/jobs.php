@@ -65,6 +65,8 @@ class Steps implements ShouldQueue
             'read the clock' => record($this->name, time() >= cache("due $this->name") ? 'waited' : 'too early'),
             'print' => print(str_repeat('x', 100_000)),
             'flush' => flush(),
+            'take over the output' => $this->takeOverTheOutput(),
+            'throw in a transaction' => $this->throwInATransaction(),
             'exit' => exit(0),
             'kill' => posix_kill(getmypid(), 9),
             'outlast a deployment' => $this->outlastADeployment(),
@@ -73,6 +75,20 @@ class Steps implements ShouldQueue
             'compare' => record($this->name, $this->argument === AWKWARD ? 'same arguments' : 'other arguments'),
             'load' => record($this->name, "order {$this->argument->id}"),
         };
+    }
+
+    private function takeOverTheOutput()
+    {
+        while (ob_get_level()) {
+            ob_end_clean();
+        }
+        echo 'an export';
+    }
+
+    private function throwInATransaction()
+    {
+        app('db')->beginTransaction();
+        throw new RuntimeException('card declined');
     }
 
     public function failed($e)

@@ -38,6 +38,7 @@ class StepsJob < ActiveJob::Base
     when "busy" then raise Busy
     when "obsolete" then raise Obsolete
     when "unhandled" then raise NotImplementedError, "no such feature"
+    when "abort" then abort "no configuration"
     when "release" then retry_job
     when "release for an hour" then raise Closed
     when "outlast a deployment" then outlast_a_deployment(name)
