@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -28,6 +29,11 @@ type tenantFlow struct {
 }
 
 func (f tenantFlow) links() bool { return f.LinkHash != nil || f.Session != uuid.Nil }
+
+// mayRefuseScope reports whether a callback has an error other than those for a user who has cancelled and for an outage.
+func mayRefuseScope(query url.Values) bool {
+	return query.Has("error") && !slices.Contains([]string{"access_denied", "server_error", "temporarily_unavailable"}, query.Get("error"))
+}
 
 // beginTenantFlow returns the provider's login URL. A flow that had scopes for required claims is repeated without them.
 func (c *call) beginTenantFlow(p tenantProvider, flow tenantFlow, next string, fresh bool) (to string, err error) {
@@ -91,7 +97,7 @@ func (c *call) finishTenantSSO() string {
 	}
 	query := c.r.URL.Query()
 	// A provider may list a scope that this client must not request, and send the claim without it. Not all report invalid_scope.
-	if query.Has("error") && flow.HasClaimScopes {
+	if flow.HasClaimScopes && mayRefuseScope(query) {
 		to, err := c.beginTenantFlow(p, flow, flow.Secrets.Get("next"), flow.Secrets.Has("fresh"))
 		if err != nil {
 			return c.tenantErrorPage(err)
@@ -119,6 +125,9 @@ func (c *call) finishTenantSSO() string {
 		return fail("sso_provider", publicError("cannot decrypt the client secret; enter it again"))
 	}
 	document, err := c.recentDocument(p)
+	if err != nil { // it may be the failure of someone else's start, and this user cannot repeat the callback
+		document, err = c.connect(p).discover(c.ctx)
+	}
 	if err != nil {
 		return fail("sso_provider", err)
 	}

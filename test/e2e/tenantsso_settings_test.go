@@ -233,6 +233,23 @@ func TestTenantCallbacksReuseDiscoveryButNotKeys(t *testing.T) {
 	}
 }
 
+func TestAnotherLoginsFailedDiscoveryDoesNotFailACallback(t *testing.T) {
+	t.Parallel()
+	p := newRogueProvider(t)
+	acme := startTenantSSO(t, nil).newSSOTenant(p)
+	email, _ := acme.newLinkedMember()
+	v := acme.visitor()
+	callback := p.callback(t, v.begin(), m{"sub": email})
+
+	p.misbehave(nil, map[string]http.HandlerFunc{discoveryPath: http.NotFound})
+	other := acme.visitor()
+	testkit.Eventually(t, testkit.Patience, "the cached document to expire", func() bool {
+		return strings.Contains(other.begin(), "error=sso_provider")
+	})
+	p.misbehave(nil, nil)
+	v.landsOn("", callback)
+}
+
 func TestRequiredClaimsAskForTheirScopes(t *testing.T) {
 	t.Parallel()
 	p := newRogueProvider(t)
@@ -271,9 +288,14 @@ func TestRequiredClaimsAskForTheirScopes(t *testing.T) {
 	}
 	acme.visitor().signOn("", claims)
 
+	// A user who cancels is not sent back to the provider, and neither is one who meets its outage.
+	v = acme.visitor()
+	v.landsOn("sso_denied", refusal(wantScope(v.begin(), "openid email groups"), "access_denied"))
+	v.landsOn("sso_provider", refusal(wantScope(v.begin(), "openid email groups"), "temporarily_unavailable"))
+
 	// The second attempt needs the claims too, and is the last.
 	retry := func(v visitor) string {
-		return v.open(refusal(wantScope(v.begin(), "openid email groups"), "access_denied"))
+		return v.open(refusal(wantScope(v.begin(), "openid email groups"), "invalid_request"))
 	}
 	v = acme.visitor()
 	v.landsOn("sso_denied", p.callback(t, retry(v), m{"sub": email, "hd": "example.com", "email": email})).isLoggedOut()
