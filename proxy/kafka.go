@@ -108,6 +108,12 @@ func (s *kafkaSession) authorize(call *kafka.Call) *wire.Error {
 func (s *kafkaSession) Login(host, secret, cluster string) (expires time.Time, _ *fasthttp.Response) {
 	s.headers = edge.Headers{Host: []byte(host), Authorization: []byte("Bearer " + secret), ActCluster: []byte(cluster), HasActCluster: cluster != ""}
 	e := s.authorize(&kafka.Call{Route: kafkawire.Login})
+	// A paused cluster refuses the later requests instead. A refused Produce makes its client log in again, and kafkajs gives up
+	// for good after a failed login.
+	paused := e != nil && e.Code == wire.RateLimited
+	if paused && hasSomeRight(s.gateway.book.Snapshot(), &s.ex.principal, s.ex.cluster) {
+		e = nil
+	}
 	if e == nil && s.ex.load.ID != s.load.ID {
 		e = wire.Errorf(wire.Forbidden, "re-authentication must name the same cluster")
 	}

@@ -21,6 +21,16 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// A refused Produce closes its connection, and kafkajs gives up for good if its next login fails.
+func kafkaLoginOutlastsAPause(k *kafkaCluster) {
+	k.create("t", 1)
+	k.c.exec(k.T, `SELECT queengate.set_cluster_status($1::uuid, 'paused')`, k.c.id)
+	k.c.settle(k.T)
+	got, _ := k.produceRaw("t", 0, rawBatch(-1, 0, 1, "1"))
+	k.wantCode("produce on a new connection", got[0].ErrorCode, kerr.NotEnoughReplicas)
+	k.wantErr("a wrong key", k.dial("qk_test_wrong").Ping(k.ctx), kerr.SaslAuthenticationFailed)
+}
+
 func kafkaLogin(k *kafkaCluster) {
 	k.create("t", 1)
 	k.wantErr("a wrong key", k.dial("qk_test_wrong").Ping(k.ctx), kerr.SaslAuthenticationFailed)

@@ -31,7 +31,7 @@ var kafkaDifferences = map[string][]string{
 	"a deleted or validated topic's id": {`(DeleteTopics by name|CreateTopics validation): .*TopicID is 0, not set`},
 
 	"A Produce error that clients retry": {
-		`Produce (unknown topic|unknown partition|wrong checksum): connection is closed, not absent`,
+		`Produce wrong checksum: connection is closed, not absent`,
 	},
 	"A gap in sequence numbers": {`Produce sequence gap: .*(BaseOffset is 2, not -1|ErrorCode is NONE, not OUT_OF_ORDER_SEQUENCE_NUMBER)`},
 	"Has no sessions":           {`Fetch new session: SessionID is 0, not set`},

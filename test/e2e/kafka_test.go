@@ -29,6 +29,7 @@ func TestKafka(t *testing.T) {
 		"static":          kafkaStaticMembers,
 		"generations":     kafkaGenerationsFenceCommits,
 		"login":           kafkaLogin,
+		"paused":          kafkaLoginOutlastsAPause,
 		"roles":           kafkaRoles,
 		"rates":           kafkaRates,
 		"pipelining":      kafkaNothingOvertakesARefusedRequest,

@@ -452,10 +452,15 @@ func TestNothingIsStoredAheadOfARetry(t *testing.T) {
 			[][]byte{plain, plain}, nil, secondGets(kerr.NotEnoughReplicas), errs{nil, kerr.NotEnoughReplicas}, true,
 		},
 		"one partition is unknown": {
-			[][]byte{plain, plain}, nil, secondGets(kerr.UnknownTopicOrPartition), errs{nil, kerr.UnknownTopicOrPartition}, true,
+			[][]byte{plain, plain}, nil, secondGets(kerr.UnknownTopicOrPartition), errs{nil, kerr.UnknownTopicOrPartition}, false,
 		},
-		"a partition follows a large record": {
-			[][]byte{plain, plain}, ErrTooLarge, "", errs{kerr.MessageTooLarge, kerr.NotEnoughReplicas}, true,
+		"two large records": {[][]byte{plain, plain}, ErrTooLarge, "", errs{kerr.MessageTooLarge, kerr.MessageTooLarge}, false},
+		"too many large records": {
+			slices.Repeat([][]byte{plain}, maxSkippedBatches+2), ErrTooLarge, "",
+			append(slices.Repeat(errs{kerr.MessageTooLarge}, maxSkippedBatches+1), kerr.NotEnoughReplicas), true,
+		},
+		"idempotent, two large records": {
+			[][]byte{idempotent, idempotent}, ErrTooLarge, "", errs{kerr.MessageTooLarge, kerr.NotEnoughReplicas}, true,
 		},
 		"a large record":   {[][]byte{plain}, ErrTooLarge, "", errs{kerr.MessageTooLarge}, false},
 		"a quota":          {[][]byte{plain}, &wire.Error{Code: wire.QuotaExceeded}, "", errs{kerr.PolicyViolation}, false},

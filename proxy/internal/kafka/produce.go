@@ -34,6 +34,9 @@ const (
 	transactionBits = 0x30 // transactional, control
 
 	// Clients retry most other errors of a transaction for ever.
+	// maxSkippedBatches bounds how often one request is decompressed up to the size limit in vain.
+	maxSkippedBatches = 8
+
 	noTransactions = "Queengate does not support Kafka transactions: remove transactional.id"
 )
 
@@ -161,17 +164,8 @@ func (c *conn) storeUnacked(batches []*batch) {
 // storeAll stores batches and sets their results. It returns the throttle time, and the refusal if there is one.
 func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _ *refusal) {
 	debt, r := c.store(batches, deadline)
-	// The batches may be acceptable one by one. The first that is not gets its error, and the client sends the rest again.
 	if len(batches) > 1 && r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
-		for r = nil; r == nil && len(batches) > 0; {
-			if debt, r = c.store(batches[:1], deadline); r == nil {
-				batches = batches[1:]
-			}
-		}
-		for _, b := range batches[min(1, len(batches)):] {
-			b.fail(kerr.NotEnoughReplicas.Code, new("another partition of the request was refused"))
-		}
-		batches = batches[:min(1, len(batches))]
+		debt, batches, r = c.storeSeparately(batches, deadline)
 	}
 	if r == nil {
 		return throttleMillis(debt), nil
@@ -183,6 +177,30 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _
 	paused := max(0, min(r.RetryAfter, time.Until(deadline)))
 	c.pause(paused)
 	return r.throttle(paused), r
+}
+
+// storeSeparately stores batches that may be acceptable one by one. It goes on after a permanent error, because a retry of the
+// others would close the connection. If it stops, it returns the refused batch, and the client sends the rest again.
+func (c *conn) storeSeparately(batches []*batch, deadline time.Time) (debt time.Duration, refused []*batch, _ *refusal) {
+	skipped := 0
+	for i, b := range batches {
+		owed, r := c.store([]*batch{b}, deadline)
+		if r == nil {
+			debt = owed
+			continue
+		}
+		e := kafkawire.ProduceError(r.Error)
+		if !e.Retriable && b.ProducerID < 0 && skipped < maxSkippedBatches {
+			b.fail(e.Code, r.message())
+			skipped++
+			continue
+		}
+		for _, later := range batches[i+1:] {
+			later.fail(kerr.NotEnoughReplicas.Code, new("another partition of the request was refused"))
+		}
+		return 0, []*batch{b}, r
+	}
+	return debt, nil, nil
 }
 
 // store is attempt, repeated during an outage until the deadline.
@@ -231,12 +249,16 @@ func (b *batch) failed() bool {
 // closesConnection reports whether the batch has failed in a way that forbids reading the requests behind it. They would be stored
 // ahead of its retry. For an idempotent producer, closing after any error replaces Kafka's sequence check. With acks=0, it is the
 // only report of an error.
+//
+// An unknown topic or partition leaves the connection open, as in Kafka. It refuses the later batches too, and librdkafka 2.0 would
+// begin each new connection with the same batch, and never get the metadata that it needs.
 func (b *batch) closesConnection(acks int16) bool {
 	if !b.failed() {
 		return false
 	}
-	retriable := kerr.IsRetriable(kerr.ErrorForCode(b.out.ErrorCode))
-	return retriable || b.ProducerID >= 0 || acks == 0
+	err := kerr.ErrorForCode(b.out.ErrorCode)
+	canBeOvertaken := kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
+	return canBeOvertaken || b.ProducerID >= 0 || acks == 0
 }
 
 // reportTooLarge records a request that is too large to be read, so that the tenant can look the refusal up.
