@@ -151,6 +151,7 @@ func (g *Gateway) recoverPanic(ctx *fasthttp.RequestCtx, c *clientConn, then fun
 	}
 	g.metrics.panics.Inc()
 	g.log.Error("panic in a request", "request_id", c.ex.id, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	c.ex.headers.Authorization = nil // or charging the refusal would repeat the authentication, which may have panicked
 	ctx.Response.Reset()
 	c.LingerOnClose()
 	g.refuse(ctx, c, &wire.Error{Code: wire.Internal, Outcome: wire.OutcomeUnknown, Close: true})
