@@ -228,7 +228,8 @@ func TestAdaptersCheckTheSecret(t *testing.T) {
 		// A worker with the wrong secret fails the delivery, but the framework counts no attempt.
 		headers := a.read("headers.txt")
 		a.write("headers.txt", "X-Jobs-Secret: outdated\n")
-		worker := a.startWorker("default")
+		// The retry is due just as the stopping worker aborts its poll, so it can be left leased.
+		worker := a.startWorker("default", "--lease", "5s")
 		a.checkError("retrying", "X-Jobs-Secret does not match")
 		worker.signal(syscall.SIGTERM)
 		worker.awaitExit(0)
