@@ -33,10 +33,10 @@ const (
 	codecBits       = 0x07
 	transactionBits = 0x30 // transactional, control
 
-	// Clients retry most other errors of a transaction for ever.
-	// maxSkippedBatches bounds how often one request is decompressed up to the size limit in vain.
+	// maxSkippedBatches limits the refused batches that storeSeparately skips. Each may be decompressed up to the size limit.
 	maxSkippedBatches = 8
 
+	// Clients retry most other errors of a transaction for ever.
 	noTransactions = "Queengate does not support Kafka transactions: remove transactional.id"
 )
 
