@@ -4,7 +4,7 @@ import { encode } from './codec.js';
 import { invalidArgument, LeaseLostError, QueengateError } from './errors.js';
 import { Retry } from './retry.js';
 import { seconds, sleep } from './time.js';
-import type { Transaction, TransactionResult } from './transaction.js';
+import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
 import { type Call, type CallOptions, MAX_OUTAGE_MS, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
@@ -148,18 +148,20 @@ export class Lease {
     });
   }
 
-  /** Commits a transaction together with the ack of the message at `index`. */
-  commit(index: number, transaction: Transaction, options: CallOptions): Promise<TransactionResult> {
+  /** Builds a transaction, and commits it together with the ack of the messages from `first` to `last`. */
+  async commit(first: number, last: number, build: BuildTransaction, options: CallOptions): Promise<TransactionResult> {
+    const transaction = new Transaction(this.transport.tracer());
+    await build(transaction);
     return this.#inTurn(async () => {
-      this.#checkOrder(index);
-      if (index < this.completed) throw invalidArgument('the message is already acknowledged');
+      this.#checkOrder(first);
+      if (first < this.completed) throw invalidArgument('the message is already acknowledged');
       const deferred = [...this.#deferred].map(([at, nack]) => this.#wireAck(at, nack));
-      this.ending = index === this.messages.length - 1 || deferred.length > 0;
-      const acks = [...deferred, this.#wireAck(index)];
+      this.ending = last === this.messages.length - 1 || deferred.length > 0;
+      const acks = [...deferred, this.#wireAck(last)];
       const result = await transaction.commit(this.transport, options, acks, this.#retry({ commit: true }));
       // An existing marker rolls the ack back as well.
-      if (result.alreadyDone) await this.#send(index + 1, undefined, options);
-      this.completed = this.#acknowledged = index + 1;
+      if (result.alreadyDone) await this.#send(last + 1, undefined, options);
+      this.completed = this.#acknowledged = last + 1;
       this.#nacked = deferred.length > 0;
       return result;
     }).finally(() => (this.ending = false));

@@ -1,8 +1,8 @@
 import { decode, type PayloadOptions } from './codec.js';
-import { describe, integer, MAX_DELAY_MS, Reject, stackFrames } from './errors.js';
+import { describe, integer, invalidArgument, MAX_DELAY_MS, Reject, stackFrames } from './errors.js';
 import type { Lease, Nack } from './lease.js';
 import { checkOptions, signalOf } from './options.js';
-import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
+import type { BuildTransaction, TransactionResult } from './transaction.js';
 import type { CallOptions } from './transport.js';
 import type * as wire from './wire.js';
 
@@ -75,9 +75,8 @@ export abstract class BaseMessage<T> {
    */
   async commit(build: BuildTransaction, options: CallOptions = {}): Promise<TransactionResult> {
     checkOptions(options, 'signal');
-    const transaction = new Transaction(this.#delivery.lease.transport.tracer());
-    await build(transaction);
-    return this.#delivery.lease.commit(this.#delivery.index, transaction, options);
+    const { lease, index } = this.#delivery;
+    return lease.commit(index, index, build, options);
   }
 }
 
@@ -154,6 +153,16 @@ export class PoppedMessage<T = unknown> extends BaseMessage<T> {
     if (delayMs !== undefined) nack.delayMs = integer('delayMs', Math.ceil(delayMs), 0, MAX_DELAY_MS);
     await this.delivery.lease.nack(this.delivery.index, nack, { signal });
   }
+}
+
+/** Returns the lease of consecutive messages, and the indexes of the first and the last in it. */
+export function rangeOf<T>(messages: readonly PoppedMessage<T>[]): { lease: Lease; first: number; last: number } {
+  if (!messages[0]) throw invalidArgument('the list of messages is empty');
+  const { lease, index } = messages[0].delivery;
+  if (messages.some(({ delivery }, i) => delivery.lease !== lease || delivery.index !== index + i)) {
+    throw invalidArgument('the messages must be of one pop, in order and without gaps');
+  }
+  return { lease, first: index, last: index + messages.length - 1 };
 }
 
 /** Returns as much of an error's text as a dead letter keeps. */

@@ -7,13 +7,14 @@ import { DeadLetters } from './dead-letters.js';
 import { invalidArgument, InvalidRequestError } from './errors.js';
 import { type Item, PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { Jobs } from './jobs.js';
-import { PoppedMessage } from './message.js';
+import { PoppedMessage, rangeOf } from './message.js';
 import { checkOptions, signalOf } from './options.js';
 import { pop, type PopOptions, READ_OPTIONS, toLeases } from './pop.js';
 import { encodeItem, requireStored, storeInOrder } from './push.js';
 import type { SharedPushes } from './shared-pushes.js';
 import { seconds } from './time.js';
 import { Timers } from './timers.js';
+import type { BuildTransaction, TransactionResult } from './transaction.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 import { resource } from './write-order.js';
@@ -113,11 +114,19 @@ export class Queue<T = unknown> {
   async ack(messages: readonly PoppedMessage<T>[], options: CallOptions = {}): Promise<void> {
     checkOptions(options, 'signal');
     if (!messages[0]) return;
-    const { lease, index } = messages[0].delivery;
-    if (messages.some(({ delivery }, i) => delivery.lease !== lease || delivery.index !== index + i)) {
-      throw invalidArgument('the messages must be of one pop, in order and without gaps');
-    }
-    await lease.ack(index, index + messages.length - 1, options);
+    const { lease, first, last } = rangeOf(messages);
+    await lease.ack(first, last, options);
+  }
+
+  /** Like a message's `commit`, but the transaction acknowledges consecutive messages of one pop. */
+  async commit(
+    messages: readonly PoppedMessage<T>[],
+    build: BuildTransaction,
+    options: CallOptions = {},
+  ): Promise<TransactionResult> {
+    checkOptions(options, 'signal');
+    const { lease, first, last } = rangeOf(messages);
+    return lease.commit(first, last, build, options);
   }
 
   /**

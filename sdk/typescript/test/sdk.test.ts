@@ -51,6 +51,30 @@ await describe('the SDK', { concurrency: true }, () => {
     assert.equal((await queue.pop(waiting))[0]?.deliveryAttempt, 3);
   });
 
+  void it('commits a transaction with the ack of several messages', async () => {
+    const queue = await filled(['a', 'b', 'c', 'd', 'e']);
+    const output = qg.queue<string>(crypto.randomUUID());
+    const messages = await queue.pop(waiting);
+    const handOn = (batch: typeof messages, marker: string = crypto.randomUUID()) =>
+      queue.commit(batch, (tx) => {
+        tx.once(queue.name, marker, { ttlMs: 600_000 });
+        for (const { data } of batch) tx.push(output, data, { transactionId: data });
+      });
+    await assert.rejects(handOn([]), invalid);
+    await assert.rejects(handOn(messages.slice(1, 3)), invalid);
+    await assert.rejects(handOn(messages.filter(({ data }) => data !== 'b')), invalid);
+    assert.deepEqual(await handOn(messages.slice(0, 2), 'first'), { alreadyDone: false });
+    await assert.rejects(handOn(messages.slice(1, 3)), invalid);
+    assert.deepEqual(await handOn(messages.slice(2, 3), 'first'), { alreadyDone: true });
+
+    await output.push('earlier e', { transactionId: 'e' });
+    await assert.rejects(handOn(messages.slice(3)), TransactionError);
+    await messages[3]?.release();
+    const payloads = async (of: typeof queue) => (await of.pop(waiting)).map(({ data }) => data);
+    assert.deepEqual(await payloads(queue), ['d', 'e']);
+    assert.deepEqual(await payloads(output), ['a', 'b', 'earlier e']);
+  });
+
   void it('lets the caller reject a popped payload that does not decode, and redrive it', async () => {
     const { name } = await filled([{ n: 1.5 }]);
     const queue = qg.queue(name, { codec: { encode: String, decode: BigInt } });
