@@ -357,7 +357,7 @@ fuzz: ## every fuzz target for FUZZTIME (10s)
 		done; \
 	done
 
-$(APPS)/app.js: $(APPS)/app.ts $(APPS)/node_modules/.packages | $(TS)/dist/.built
+$(APPS)/app.js: $(APPS)/app.ts $(APPS)/pipeline.ts $(APPS)/node_modules/.packages | $(TS)/dist/.built
 	$(TS)/node_modules/.bin/tsc -p $(APPS) --noEmitOnError
 
 apps-setup: $(APPS)/app.js bin/bench-python/.packages
@@ -367,7 +367,7 @@ apps-setup: $(APPS)/app.js bin/bench-python/.packages
 RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS))$(findstring jobs,$(ARGS))$(findstring tenants,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
 EVERY_RIVAL := redis nginx haproxy caddy
 BENCH_RUNS = $(if $(findstring -group,$(ARGS)),$(findstring $1,$(ARGS)),$1)
-bench: $(if $(call BENCH_RUNS,sdks),sdk-setup) $(if $(call BENCH_RUNS,apps),apps-setup) ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags
+bench: $(if $(call BENCH_RUNS,sdks),sdk-setup) $(if $(call BENCH_RUNS,apps)$(call BENCH_RUNS,pipeline),apps-setup) ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags
 	@scripts/need.sh postgres
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
 	go run ./test/bench $(ARGS)
@@ -377,7 +377,7 @@ lint: $(WEB)/node_modules/.all-packages $(APPS)/app.js ## vet, staticcheck, gola
 	@scripts/need.sh node20 python-lint
 	scripts/npm-check.sh $(TS)
 	$(TS)/node_modules/.bin/prettier --config $(TS)/package.json --check sdk/packaging/*.mjs
-	cd $(APPS) && PATH="$(CURDIR)/$(TS)/node_modules/.bin:$$PATH" && eslint -c "$(CURDIR)/$(TS)/eslint.config.js" app.ts && prettier --check app.ts
+	cd $(APPS) && PATH="$(CURDIR)/$(TS)/node_modules/.bin:$$PATH" && eslint -c "$(CURDIR)/$(TS)/eslint.config.js" *.ts && prettier --check *.ts
 	PYTHON_MODULES=flake8 scripts/python.sh -m flake8 $$(git ls-files --cached --others --exclude-standard '*.py')
 	PYTHON_MODULES=mypy scripts/python.sh -m mypy --strict --config-file sdk/python/mypy.ini sdk/python/queengate
 	go vet -tags $(ALL_TAGS) ./...

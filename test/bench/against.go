@@ -12,6 +12,7 @@ func (w *world) alternate(ctx context.Context, g *group) (stop func() error, err
 	if err != nil {
 		return nil, err
 	}
+	other.sdkSource = w.againstSource
 	theirs := other.groups()[slices.Index(groupNames, g.name)]
 	stop = func() (err error) {
 		if theirs.finish != nil {

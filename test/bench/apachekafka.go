@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -36,7 +38,7 @@ func (a *apacheKafka) run(load kafkaLoad, fsync bool) func(context.Context, time
 		if err := a.start(ctx); err != nil {
 			return s, err
 		}
-		k := kafkaServer{w: a.w, process: a.process}
+		k := a.server()
 		if fsync {
 			k.configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: "flush.messages", Value: new("1")}}
 		}
@@ -48,6 +50,30 @@ func (a *apacheKafka) run(load kafkaLoad, fsync bool) func(context.Context, time
 		runs = 1
 		return sample{rate: s.rate, p50: s.p50, p99: s.p99}, err
 	}
+}
+
+func (a *apacheKafka) server() kafkaServer { return kafkaServer{w: a.w, process: a.process} }
+
+// setFsync chooses whether Kafka flushes every log before it acknowledges a write, those of offsets and transactions too.
+func (k kafkaServer) setFsync(ctx context.Context, on bool) error {
+	c, err := k.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	setting := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: "log.flush.interval.messages", Op: kmsg.IncrementalAlterConfigOpSet}
+	setting.Value = new(strconv.Itoa(math.MaxInt64))
+	if on {
+		setting.Value = new("1")
+	}
+	alter := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeBroker, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{setting}},
+	}}
+	altered, err := alter.RequestWith(ctx, c)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(altered.Resources[0].ErrorCode)
 }
 
 func (a *apacheKafka) start(ctx context.Context) error {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,7 @@ type appInput struct {
 	HandlerMs   int               `json:"handlerMs"`
 	Results     bool              `json:"results"`
 	Payloads    []json.RawMessage `json:"payloads"`
+	Profile     string            `json:"profile"` // file for a CPU profile of the Go pipeline
 }
 
 // appProcess is a running application, with the figures that it reported last.
@@ -35,6 +37,7 @@ type appProcess struct {
 	pid    int
 	stdin  io.Writer
 	stdout *bufio.Reader
+	stop   func() error
 	posts  *atomic.Int64 // replaces stdin and stdout for queenctl, whose endpoint counts the jobs
 
 	count    int
@@ -42,28 +45,37 @@ type appProcess struct {
 }
 
 // withApp runs an application until watch returns.
-func (w *world) withApp(ctx context.Context, command []string, in appInput, watch func(*appProcess) error) (err error) {
-	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	if cmd.Dir, err = sdkdriver.Root(); err != nil {
+func (w *world) withApp(ctx context.Context, command []string, in appInput, watch func(*appProcess) error) error {
+	for _, payload := range payloads()[:1000] {
+		in.Payloads = append(in.Payloads, payload)
+	}
+	p, err := w.startApp(ctx, command, in)
+	if err != nil {
 		return err
 	}
+	return errors.Join(watch(p), p.stop())
+}
+
+func (w *world) startApp(ctx context.Context, command []string, in appInput) (_ *appProcess, err error) {
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
+	if cmd.Dir, err = sdkdriver.Root(); err != nil {
+		return nil, err
+	}
 	ca := w.up.Credentials.CAFile
-	cmd.Env = append(os.Environ(), "SSL_CERT_FILE="+ca, "NODE_EXTRA_CA_CERTS="+ca, "PYTHONPATH=sdk/python:bin/bench-python")
+	pythonPath := filepath.Join(w.sdkSource, "sdk/python") + ":bin/bench-python"
+	cmd.Env = append(os.Environ(), "SSL_CERT_FILE="+ca, "NODE_EXTRA_CA_CERTS="+ca, "PYTHONPATH="+pythonPath)
 	cmd.Stderr = os.Stderr
 	stdin, inErr := cmd.StdinPipe()
 	stdout, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, stdin.Close(), cmd.Wait()) }()
-	for _, payload := range payloads()[:1000] {
-		in.Payloads = append(in.Payloads, payload)
+		return nil, err
 	}
 	p := &appProcess{pid: cmd.Process.Pid, stdin: stdin, stdout: bufio.NewReader(stdout)}
+	p.stop = func() error { return errors.Join(stdin.Close(), cmd.Wait()) }
 	if err := p.send(in); err != nil {
-		return err
+		return nil, errors.Join(err, p.stop())
 	}
-	return watch(p)
+	return p, nil
 }
 
 func (p *appProcess) send(line any) error {

@@ -21,7 +21,8 @@ type group struct {
 	ownProfile []string     // cases that start their profile themselves, after a long warm-up
 	finish     func() error // nil, or stops what the cases started
 
-	optional    bool // runs only when -group names it
+	optional    bool     // runs only when -group names it
+	ownColumns  []column // nil: the usual ones
 	comparisons []comparison
 	requests    bool          // its rates are of requests, and no database takes part
 	about       func() string // a line for the report; nil: none
@@ -30,11 +31,20 @@ type group struct {
 }
 
 // groupNames are the names of groups, in order.
-var groupNames = []string{"apps", "peers", "jobs", "push", "dedup", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral", "kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks", "control", "bulk", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak"}
+var groupNames = []string{
+	"apps", "pipeline", "peers", "jobs", "push", "dedup", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral",
+	"kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks",
+	"control", "bulk", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak", "pipeline-soak",
+}
 
 // groups lists the topics in the order in which they run. Those that fill the database come last.
 func (w *world) groups() []group {
-	return []group{w.apps(), w.peers(), w.jobs(), w.pushes(), w.deduplication(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(), w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.bulk(), w.preview(), w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak()}
+	return []group{
+		w.apps(), w.pipelines(), w.peers(), w.jobs(), w.pushes(), w.deduplication(), w.gateways(), w.neighbours(), w.refusals(),
+		w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(),
+		w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.bulk(), w.preview(),
+		w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak(), w.pipelineSoak(),
+	}
 }
 
 // kase is one thing that is measured.

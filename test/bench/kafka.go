@@ -61,6 +61,22 @@ func (k kafkaServer) client(opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append(opts, kgo.SeedBrokers(k.process.Credentials.KafkaAddr), kgo.SASL(plain.Auth{User: "any", Pass: k.process.Credentials.APIKey}.AsMechanism()))...)
 }
 
+func (k kafkaServer) createTopic(ctx context.Context, topic string, partitions int) error {
+	c, err := k.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	create := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{
+		{Topic: topic, NumPartitions: int32(partitions), ReplicationFactor: 1, Configs: k.configs},
+	}}
+	created, err := create.RequestWith(ctx, c)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(created.Topics[0].ErrorCode)
+}
+
 // load creates a topic and returns a producer for each partition, which has sent one batch.
 func (k kafkaServer) load(ctx context.Context, topic string, partitions int) (send func(partition int) error, closeAll func(), err error) {
 	var clients []*kgo.Client
@@ -77,11 +93,7 @@ func (k kafkaServer) load(ctx context.Context, topic string, partitions int) (se
 		}
 		clients = append(clients, c)
 	}
-	create := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{
-		{Topic: topic, NumPartitions: int32(partitions), ReplicationFactor: 1, Configs: k.configs},
-	}}
-	created, err := create.RequestWith(ctx, clients[0])
-	if err != nil {
+	if err := k.createTopic(ctx, topic, partitions); err != nil {
 		return nil, closeAll, err
 	}
 	send = func(partition int) error {
@@ -93,7 +105,7 @@ func (k kafkaServer) load(ctx context.Context, topic string, partitions int) (se
 		}
 		return errors.Join(c.Flush(ctx), first.Err())
 	}
-	return send, closeAll, errors.Join(kerr.ErrorForCode(created.Topics[0].ErrorCode), workers(partitions, send))
+	return send, closeAll, workers(partitions, send)
 }
 
 func (k kafkaServer) produce(ctx context.Context, d time.Duration) (sample, error) {

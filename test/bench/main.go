@@ -73,6 +73,7 @@ type settings struct {
 	plot     string
 	binary   string
 	against  string
+	source   string
 	rate     uint
 }
 
@@ -82,14 +83,17 @@ func app(args []string) int {
 	fs.IntVar(&s.reps, "reps", 5, "repetitions of every case")
 	fs.DurationVar(&s.seconds, "time", 3*time.Second, "length of one measurement")
 	fs.StringVar(&s.out, "out", "", "file to write the report to (default: standard output)")
-	fs.StringVar(&s.groups, "group", "", "comma-separated groups of cases to run (default all but buffers, overload and soak): "+strings.Join(groupNames, ", "))
+	fs.StringVar(&s.groups, "group", "",
+		"comma-separated groups of cases to run (default all but buffers, overload, soak and pipeline-soak): "+strings.Join(groupNames, ", "))
 	fs.StringVar(&s.only, "only", "", "comma-separated prefixes of the cases to run; a final dot selects that case alone")
 	fs.BoolVar(&s.separate, "separate", false, "reach the broker through a gateway in a process of its own, over TCP, as in a fleet")
 	fs.StringVar(&s.profile, "profile", "", "folder for a CPU profile of queengate per case, of the last repetition; in the group proxies of the gateway")
 	fs.StringVar(&s.plot, "plot", "", "file for the SVG plot of the group overload or soak")
 	fs.StringVar(&s.binary, "binary", "", "queengate program to measure, such as an earlier release (default: build this checkout)")
-	fs.StringVar(&s.against, "against", "", "a second queengate program, with which each case of the groups apps, peers, jobs, tenants, overload and hosted alternates")
-	fs.UintVar(&s.rate, "rate", 0, "messages a second that the group soak offers (default: 70 % of the measured peak)")
+	fs.StringVar(&s.against, "against", "",
+		"a second queengate program, with which each case of the groups apps, pipeline, peers, jobs, tenants, overload and hosted alternates")
+	fs.StringVar(&s.source, "against-source", "", "checkout of that program, whose Go and Python SDKs it gets in the group pipeline")
+	fs.UintVar(&s.rate, "rate", 0, "messages a second that the group soak offers (default: 70 % of the peak), or events for pipeline-soak")
 	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
 	if err := fs.Parse(args); err != nil {
 		return 2
@@ -119,6 +123,14 @@ func run(ctx context.Context, s settings) error {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return err
 	}
+	if s.profile != "" {
+		if s.profile, err = filepath.Abs(s.profile); err != nil { // an application has another working directory
+			return err
+		}
+		if err := os.MkdirAll(s.profile, 0o755); err != nil {
+			return err
+		}
+	}
 	bin := s.binary
 	if bin == "" {
 		if bin, err = launch.Build(ctx, dir); err != nil {
@@ -140,6 +152,7 @@ func run(ctx context.Context, s settings) error {
 	}
 	defer w.close()
 	w.plotTo, w.against, w.soakRate = s.plot, s.against, float64(s.rate)
+	w.againstSource = s.source
 	if s.separate {
 		err := w.useSeparateGateway(ctx)
 		if w.separate != nil {
@@ -183,7 +196,7 @@ func (w *world) runGroup(ctx context.Context, s settings, g *group) (err error) 
 			return err
 		}
 	}
-	if s.against != "" && listed(g.name, "apps,peers,jobs,tenants,overload") {
+	if s.against != "" && listed(g.name, "apps,pipeline,peers,jobs,tenants,overload") {
 		stop, startErr := w.alternate(ctx, g)
 		if startErr != nil {
 			return startErr

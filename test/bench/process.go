@@ -41,6 +41,10 @@ func startLone(bin, dsn string, variables ...string) (*lone, error) {
 	if err != nil {
 		return nil, err
 	}
+	return startLoneAt(addr, bin, dsn, variables...)
+}
+
+func startLoneAt(addr, bin, dsn string, variables ...string) (*lone, error) {
 	ops, err := freeAddress()
 	if err != nil {
 		return nil, err

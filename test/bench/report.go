@@ -46,19 +46,27 @@ type column struct {
 	of   func([]sample) string
 }
 
+func rateColumn(head string) column {
+	return column{head, func(r []sample) string {
+		rate := func(s sample) float64 { return s.rate }
+		low, high := spread(r, rate)
+		return fmt.Sprintf("%.0f [%.0f–%.0f]", median(r, rate), low, high)
+	}}
+}
+
+func cpuColumn(head string, of func(sample) time.Duration) column {
+	return column{head, func(r []sample) string {
+		return fmt.Sprintf("%.1f", median(r, func(s sample) float64 { return us(of(s)) }))
+	}}
+}
+
 // columns are those of the group's table of cases.
 func (g *group) columns() []column {
-	cpu := func(f func(sample) time.Duration) func([]sample) string {
-		return func(r []sample) string {
-			return fmt.Sprintf("%.1f", median(r, func(s sample) float64 { return us(f(s)) }))
-		}
+	if g.ownColumns != nil {
+		return g.ownColumns
 	}
 	all := []column{
-		{"msg/s", func(r []sample) string {
-			rate := func(s sample) float64 { return s.rate }
-			low, high := spread(r, rate)
-			return fmt.Sprintf("%.0f [%.0f–%.0f]", median(r, rate), low, high)
-		}},
+		rateColumn("msg/s"),
 		{"p50 ms", func(r []sample) string { return cell(r, func(s sample) float64 { return ms(s.p50) }) }},
 		{"p99 ms", func(r []sample) string { return cell(r, func(s sample) float64 { return ms(s.p99) }) }},
 	}
@@ -66,16 +74,16 @@ func (g *group) columns() []column {
 		all[0].head = "requests/s"
 		return append(
 			all,
-			column{"proxy CPU µs/request", cpu(func(s sample) time.Duration { return s.ours })},
-			column{"upstream CPU µs/request", cpu(func(s sample) time.Duration { return s.upstream })},
-			column{"loader CPU µs/request", cpu(func(s sample) time.Duration { return s.loader })},
+			cpuColumn("proxy CPU µs/request", func(s sample) time.Duration { return s.ours }),
+			cpuColumn("upstream CPU µs/request", func(s sample) time.Duration { return s.upstream }),
+			cpuColumn("loader CPU µs/request", func(s sample) time.Duration { return s.loader }),
 			column{"Redis CPU µs/request", func(r []sample) string { return cell(r, func(s sample) float64 { return us(s.redis) }) }},
 		)
 	}
 	return append(
 		all,
-		column{"queengate CPU µs/msg", cpu(func(s sample) time.Duration { return s.ours })},
-		column{"PostgreSQL CPU µs/msg", cpu(func(s sample) time.Duration { return s.postgres })},
+		cpuColumn("queengate CPU µs/msg", func(s sample) time.Duration { return s.ours }),
+		cpuColumn("PostgreSQL CPU µs/msg", func(s sample) time.Duration { return s.postgres }),
 		column{"commits/msg", func(r []sample) string { return cell(r, func(s sample) float64 { return s.commits }) }},
 	)
 }
