@@ -230,7 +230,7 @@ func (p *Parser) ScanAck(body []byte, batch bool) (AckRequest, error) {
 		if k, e := s.peek(); e == nil && k != kindObject {
 			return AckRequest{}, bad("it must be an object")
 		}
-		it, err = s.ackItem(ackKeys, 0, 1, &req.Group)
+		it, err = s.ackItemAfter(&AckItem{}, ackKeys, 0, 1, &req.Group, nil)
 		req.Items = []AckItem{it}
 	}
 	if err == nil {
@@ -300,21 +300,16 @@ func (g *itemGroups) scan(s *scanner) error {
 }
 
 func (s *scanner) group(into *string) error {
-	g, _, err := s.optionalText("consumerGroup")
-	if err != nil || g == "" {
+	g, err := s.optionalBytes("consumerGroup")
+	if err != nil || len(g) == 0 || string(g) == *into {
 		return err
 	}
-	*into = g
-	return checkName("consumerGroup", g)
+	*into = string(g)
+	return checkName("consumerGroup", *into)
 }
 
-// ackItem consumes one acknowledgement whose members lie depth levels deep; group is where a consumerGroup goes, nil
-// when the item has none of its own.
-func (s *scanner) ackItem(known *keySet, index, depth int, group *string) (AckItem, error) {
-	return s.ackItemAfter(&AckItem{}, known, index, depth, group, nil)
-}
-
-// ackItemAfter is ackItem that shares the strings it has in common with last. One of group and ignored is nil.
+// ackItemAfter consumes one acknowledgement whose members lie depth levels deep, and shares the strings that it has in common with
+// last. A consumerGroup goes to group if the item has one of its own, and otherwise to ignored; the other one is nil.
 func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, group *string, ignored *itemGroups) (AckItem, error) {
 	var it AckItem
 	if err := s.wantObject("acknowledgment", index); err != nil {
@@ -344,8 +339,10 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 			if err := keys.add(3, "status"); err != nil {
 				return err
 			}
-			status, null, err := s.optionalText("status")
-			if hasStatus = !null && err == nil; hasStatus {
+			k, _ := s.peek()
+			hasStatus = k == kindString
+			status, err := s.optionalBytes("status")
+			if hasStatus && err == nil {
 				it.Status = s.ackStatus(status)
 			}
 			return err
@@ -373,6 +370,13 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 			if k, _ := s.peek(); k == kindString {
 				return ignored.scan(s)
 			}
+		case "type":
+			if known == ackOperationKeys { // the transaction's scanner has read the first
+				if err := keys.add(8, "type"); err != nil {
+					return err
+				}
+				return s.ignore(depth)
+			}
 		}
 		return errUnknownKey
 	})
@@ -392,10 +396,10 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 }
 
 // ackStatus is foldStatus with a warning for a status that it does not know.
-func (s *scanner) ackStatus(text string) AckStatus {
-	status := foldStatus(text)
-	if status == AckFailed && text != "failed" {
-		s.parser.warnAbout("status", []byte(text), func(text string) string {
+func (s *scanner) ackStatus(text []byte) AckStatus {
+	status := foldStatus(string(text))
+	if status == AckFailed && string(text) != "failed" {
+		s.parser.warnAbout("status", text, func(text string) string {
 			return "is read as failed; " + cmp.Or(intention(text, []string{"completed", "failed", "retry", "dlq"}), "use completed, failed, retry or dlq")
 		})
 	}

@@ -113,20 +113,10 @@ func (s *scanner) object(keys *keySet, depth int, each func(key []byte) error) e
 		return nil
 	}
 	for {
-		s.space()
-		raw, escaped, err := s.str()
+		raw, err := s.key()
 		if err != nil {
 			return err
 		}
-		if escaped {
-			// A key may be spelled with escapes; what counts is what it says.
-			raw = unescape(nil, raw)
-		}
-		s.space()
-		if s.i >= len(s.b) || s.b[s.i] != ':' {
-			return s.syntax()
-		}
-		s.i++
 		if err := each(raw); err != nil {
 			if err != errUnknownKey {
 				return err
@@ -220,6 +210,10 @@ func (s *scanner) open(c byte) error {
 func (s *scanner) skip(depth int) ([]byte, error) {
 	s.space()
 	start := s.i
+	if end := plainString(s.b, start); end > 0 {
+		s.i = end
+		return s.b[start:end], nil
+	}
 	// One bit per open level says whether it is an object: nesting is bounded by 64 for exactly this reason.
 	var objects uint64
 	level := depth
@@ -245,7 +239,7 @@ func (s *scanner) skip(depth int) ([]byte, error) {
 					objects >>= 1
 					break
 				}
-				if err := s.key(); err != nil {
+				if _, err := s.key(); err != nil {
 					return nil, err
 				}
 				continue
@@ -293,7 +287,7 @@ func (s *scanner) skip(depth int) ([]byte, error) {
 			if c == ',' {
 				s.i++
 				if objects&1 == 1 {
-					if err := s.key(); err != nil {
+					if _, err := s.key(); err != nil {
 						return nil, err
 					}
 				}
@@ -318,22 +312,19 @@ func (s *scanner) ignore(depth int) error {
 	return err
 }
 
-// key consumes a member name and its colon.
-func (s *scanner) key() error {
-	if end := plainString(s.b, s.i); end > 0 && end < len(s.b) && s.b[end] == ':' {
+// key consumes a member name and its colon. A name may be spelled with escapes; what counts is what it says.
+func (s *scanner) key() ([]byte, error) {
+	start := s.i
+	if end := plainString(s.b, start); end > 0 && end < len(s.b) && s.b[end] == ':' {
 		s.i = end + 1
-		return nil
+		return s.b[start+1 : end-1], nil
 	}
 	s.space()
-	if _, _, err := s.str(); err != nil {
-		return err
+	name, err := s.bytes()
+	if err != nil {
+		return nil, err
 	}
-	s.space()
-	if s.i >= len(s.b) || s.b[s.i] != ':' {
-		return s.syntax()
-	}
-	s.i++
-	return nil
+	return name, s.open(':')
 }
 
 func (s *scanner) literal(text string) error {
@@ -561,6 +552,11 @@ func (s *scanner) text() (string, error) {
 
 // bytes consumes a string and returns its meaning, which aliases the body where nothing is escaped.
 func (s *scanner) bytes() ([]byte, error) {
+	start := s.i
+	if end := plainString(s.b, start); end > 0 {
+		s.i = end
+		return s.b[start+1 : end-1], nil
+	}
 	raw, escaped, err := s.str()
 	if escaped && err == nil {
 		raw = unescape(nil, raw)

@@ -91,7 +91,7 @@ func (p *Parser) ScanCycle(body []byte) (Cycle, error) {
 			return err
 		}
 		err := s.fields("ack", cycleAckKeys, 2, 0, &c.Ack.LeaseID, &status, &c.Ack.Count, delay)
-		c.Ack.Completed = s.ackStatus(status) == AckCompleted
+		c.Ack.Completed = s.ackStatus([]byte(status)) == AckCompleted
 		return cmp.Or(err, checkRetryDelay(foldStatus(status), c.Ack.Delay))
 	}
 	err := s.body(cycleKeys, 2, &c.QueryID, &c.PartitionID, &c.Group, state, streamList{MaxPushItems, sinks.sinkItem}, ack, &c.ReleaseLease)

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -103,6 +104,9 @@ type transactionScanner struct {
 	ordered      bool
 	pushesBefore []int // if ordered: for each ack, how many pushes precede it
 
+	lastAck AckItem
+
+	start   int
 	traceID string // of the item being read
 	data    []byte
 	depth   int // of its values
@@ -170,7 +174,8 @@ func (t *transactionScanner) operation(index int) error {
 		return err
 	}
 	// What a field means depends on the type, which may come last: look for it first. SDKs send it first.
-	start, kind, parser := t.i, "", t.parser
+	var kind []byte
+	start, parser := t.i, t.parser
 	t.parser = nil // this pass knows no other key
 	err := t.object(operationKeys, 3, func(key []byte) error {
 		if string(key) != "type" {
@@ -183,7 +188,7 @@ func (t *transactionScanner) operation(index int) error {
 			return bad("type of operation %d must be a string", index)
 		}
 		var err error
-		if kind, err = t.text(); err != nil {
+		if kind, err = t.bytes(); err != nil {
 			return err
 		}
 		return errTypeSeen
@@ -192,7 +197,7 @@ func (t *transactionScanner) operation(index int) error {
 		return err
 	}
 	t.i, t.parser = start, parser
-	switch kind {
+	switch string(kind) {
 	case "push":
 		return t.pushOperation()
 	case "ack":
@@ -265,7 +270,7 @@ func (t *transactionScanner) item(int) error {
 
 func (t *transactionScanner) begin(at, depth int) {
 	t.push.index, t.push.it, t.push.keys = at, PushItem{Partition: DefaultPartition}, 0
-	t.traceID, t.data, t.depth = "", nil, depth
+	t.start, t.traceID, t.data, t.depth = t.i, "", nil, depth
 }
 
 // field consumes the value of one member of an item.
@@ -334,31 +339,29 @@ func (t *transactionScanner) finish(index int) error {
 		p.it.Payload = []byte("{}")
 	}
 	p.checkDedupUntil()
-	t.out.Pushes = append(t.out.Pushes, TransactionPush{PushItem: p.it, TraceID: t.traceID})
+	t.out.Pushes = appendExpecting(t.out.Pushes, TransactionPush{PushItem: p.it, TraceID: t.traceID}, t.similarLeft(t.start))
 	return nil
+}
+
+// similarLeft returns how many more elements fit in the body if they are as long as the one that was read from start.
+func (t *transactionScanner) similarLeft(start int) int {
+	return (len(t.b) - t.i) / max(t.i-start, 1)
+}
+
+// appendExpecting appends to a list. If that is full, it makes room for the expected elements too, but for at most 128.
+func appendExpecting[T any](list []T, element T, expected int) []T {
+	if len(list) == cap(list) {
+		list = slices.Grow(list, 1+min(expected, 128))
+	}
+	return append(list, element)
 }
 
 func (t *transactionScanner) ackOperation(index int) error {
 	if len(t.out.Acks) == MaxAcks {
 		return tooMany("acknowledgments", MaxAcks)
 	}
-	// An acknowledgement as such has no type, so a second one is looked for apart.
-	start := t.i
-	var keys seen
-	err := t.object(nil, 3, func(key []byte) error {
-		if string(key) == "type" {
-			if err := keys.add(0, "type"); err != nil {
-				return err
-			}
-		}
-		return t.ignore(3)
-	})
-	if err != nil {
-		return err
-	}
-	t.i = start
-	a := TransactionAck{Group: QueueModeGroup}
-	it, err := t.ackItem(ackOperationKeys, index, 3, &a.Group)
+	start, a := t.i, TransactionAck{Group: QueueModeGroup}
+	it, err := t.ackItemAfter(&t.lastAck, ackOperationKeys, index, 3, &a.Group, nil)
 	if err != nil {
 		return err
 	}
@@ -368,10 +371,10 @@ func (t *transactionScanner) ackOperation(index int) error {
 	case it.PartitionID == "":
 		return bad("partitionId of acknowledgment %d is missing", index)
 	}
-	a.AckItem = it
+	a.AckItem, t.lastAck = it, it
 	if t.ordered {
 		t.pushesBefore = append(t.pushesBefore, len(t.out.Pushes))
 	}
-	t.out.Acks = append(t.out.Acks, a)
+	t.out.Acks = appendExpecting(t.out.Acks, a, t.similarLeft(start))
 	return nil
 }

@@ -5,24 +5,40 @@ package wire
 // empty otherwise. The slices may alias body. Invalid UTF-8 and nesting beyond [MaxNesting] are errors.
 func WalkResponse(body []byte, each func(list string, index int, key, value []byte) error) error {
 	s := newScanner(body)
-	member := func(list string, index int, key []byte) error {
+	err := s.object(nil, 1, func(key []byte) error {
+		if k, err := s.peek(); err == nil && k == kindArray {
+			return s.walkList(string(key), each)
+		}
 		value, err := s.skip(0)
 		if err != nil {
 			return err
 		}
-		return each(list, index, key, value)
-	}
-	err := s.object(nil, 1, func(key []byte) error {
-		if k, err := s.peek(); err != nil || k != kindArray {
-			return member("", 0, key)
-		}
-		list := string(key)
-		return s.array(func(i int) error {
-			return s.object(nil, 1, func(key []byte) error { return member(list, i, key) })
-		})
+		return each("", 0, key, value)
 	})
 	if err != nil {
 		return err
 	}
 	return s.end()
+}
+
+// WalkList is [WalkResponse] for a body that is an array of objects.
+func WalkList(body []byte, each func(index int, key, value []byte) error) error {
+	s := newScanner(body)
+	err := s.walkList("", func(_ string, index int, key, value []byte) error { return each(index, key, value) })
+	if err != nil {
+		return err
+	}
+	return s.end()
+}
+
+func (s *scanner) walkList(list string, each func(list string, index int, key, value []byte) error) error {
+	return s.array(func(index int) error {
+		return s.object(nil, 1, func(key []byte) error {
+			value, err := s.skip(0)
+			if err != nil {
+				return err
+			}
+			return each(list, index, key, value)
+		})
+	})
 }
