@@ -75,7 +75,7 @@ func (b *Broker) transaction(x *httpapi.Exchange) error {
 		stored += b.timers.Committed(x, t.in.Timers, t.verdict.Timers)
 	}
 	b.metrics.pushed(len(req.Pushes))
-	b.metrics.acked(len(req.Acks))
+	b.metrics.acked(t.ackedMessages())
 	x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(stored))
 	return next.respond(x, func(dst []byte) []byte {
 		return order.mark(t.appendRiderResults(wire.AppendTransactionResults(dst, id, order.arrange(results))))
@@ -117,9 +117,14 @@ type ackIndex struct{ group, item int }
 func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *transactionCall {
 	caller := &x.Caller
 	t := &transactionCall{b: b, x: x, caller: caller, req: req, batch: &pushBatch{b: b, caller: caller, span: x.Span}, bytes: len(x.Body)}
+	t.batch.items = make([]itemIndex, 0, len(req.Pushes))
 	for i := range req.Pushes {
 		p := &req.Pushes[i]
 		t.batch.add(p.PushItem)
+		if i == 0 { // most transactions push to one partition
+			first := t.batch.groups[0]
+			first.frames = slices.Grow(first.frames, len(req.Pushes)-1)
+		}
 		if at := t.batch.items[i]; !at.follower {
 			at.group.frames[at.frame].TraceID = p.TraceID
 		}
@@ -151,6 +156,7 @@ func (t *transactionCall) groupAcks(requireLease func(lease string)) {
 		lease     string // "" for the first group of the cursor
 	}
 	index := map[address]int{}
+	t.ackIndexes = make([]ackIndex, 0, len(t.req.Acks))
 	for i := range t.req.Acks {
 		a := &t.req.Acks[i]
 		uid, err := uuid.Parse(a.PartitionID)
@@ -170,6 +176,9 @@ func (t *transactionCall) groupAcks(requireLease func(lease string)) {
 			t.in.Acks = append(t.in.Acks, store.AckGroup{Tenant: t.caller.Tenant, Partition: uid, Group: a.Group})
 		}
 		group := &t.in.Acks[g]
+		if i == 0 { // most transactions settle one lease
+			group.Items = make([]store.AckItem, 0, len(t.req.Acks))
+		}
 		if group.Lease == "" {
 			group.Lease = a.LeaseID
 			requireLease(a.LeaseID)
@@ -372,6 +381,15 @@ func (t *transactionCall) cancelledOffset() *int64 {
 	default:
 		return t.b.jobActions.CancelledOffsets(t.x, t.in.Leases[t.verdict.StaleLease])[0]
 	}
+}
+
+// ackedMessages counts the acks of a committed transaction, and the earlier messages that they have completed too.
+func (t *transactionCall) ackedMessages() (n int) {
+	for i := range t.verdict.Acks {
+		v := &t.verdict.Acks[i]
+		n += max(len(t.in.Acks[i].Items), int(v.Advanced-v.Conflated))
+	}
+	return n
 }
 
 func (t *transactionCall) pushVerdicts() map[*pushGroup]*store.PushVerdict {

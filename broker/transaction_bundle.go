@@ -151,7 +151,11 @@ func (b *Broker) commitBundle(ctx context.Context, calls []*transactionCall) ([]
 	held := b.fuser.HoldWithin(pushedPartitions(calls...), bundleLockWait)
 	defer held.Release()
 	outcomes := make([]bundleOutcome, len(calls))
-	u := &transactionBundle{b: b, held: held, members: make([]bundleMember, 0, len(calls)), ids: make(map[pushedID]bool, len(calls))}
+	pushes := 0
+	for _, t := range calls {
+		pushes += len(t.req.Pushes)
+	}
+	u := &transactionBundle{b: b, held: held, members: make([]bundleMember, 0, len(calls)), ids: make(map[pushedID]bool, pushes)}
 	for i, t := range calls {
 		u.admit(t, &outcomes[i])
 	}

@@ -116,6 +116,22 @@ func TestATransactionMovesAMessage(t *testing.T) {
 	}
 }
 
+func TestATransactionCountsTheMessagesThatItsAcksComplete(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	for _, id := range []string{"a", "b", "c"} {
+		w.one("in", id)
+	}
+	got := w.pop("in?consumerGroup=g&subscriptionMode=all")
+	if r := w.transact([]string{got.LeaseID}, ackOp(got.Messages[2], "completed", "g")); !r.Success {
+		t.Fatalf("%+v", r)
+	}
+	const want = "queen_process_ack_messages_total 3\n"
+	if metrics := w.do("GET", "/metrics/prometheus", "").body; !strings.Contains(metrics, want) {
+		t.Errorf("the metrics lack %q:\n%s", want, metrics)
+	}
+}
+
 // A transaction wakes the polls that wait for its pushes, and those that wait for the lease that it ends.
 func TestATransactionWakes(t *testing.T) {
 	t.Parallel()
