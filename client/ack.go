@@ -256,22 +256,23 @@ func (c *Client) sendAcks(ctx context.Context, list []Settlement, next *nextPop)
 	if len(list) == 0 {
 		return []AckResult{}, nil
 	}
-	var body struct {
-		Acks  []ack  `json:"acknowledgments"`
-		Group string `json:"consumerGroup,omitempty"`
-	}
-	body.Acks, body.Group = make([]ack, 0, len(list)), list[0].Message.Group
+	group := list[0].Message.Group
 	k := call{method: "POST", path: "/api/v1/ack/batch", repeatable: true, leaseSlot: true}
 	for i := range list {
-		if list[i].Message.Group != body.Group {
+		if list[i].Message.Group != group {
 			return nil, errors.New("messages of different groups cannot be settled in one call")
 		}
-		body.Acks = append(body.Acks, list[i].encode())
 		k.repeatable = k.repeatable && list[i].repeatable()
 	}
-	k.body = body
-	var results []AckResult
-	r, err := c.askWithNext(ctx, &k, next, &results)
+	k.body = encodeAcks(list, group)
+	if next != nil {
+		k.path, k.onOverdue = k.path+next.query, next.onOverdue
+	}
+	r, err := c.do(ctx, &k)
+	if err != nil {
+		return nil, err
+	}
+	results, err := r.decodeAcksAndNext(len(list), next)
 	if err != nil {
 		return nil, err
 	}

@@ -136,6 +136,13 @@ func (p *leasedPartition) open(offset int64) bool {
 	return !p.ended && offset > p.completed
 }
 
+// surelyOpen is open, and no settlement with an unknown outcome may have completed the message.
+func (p *leasedPartition) surelyOpen(offset int64) bool {
+	p.d.mu.Lock()
+	defer p.d.mu.Unlock()
+	return !p.ended && !p.unconfirmed && offset > p.completed
+}
+
 // maybeReleased reports whether a refusal of the lease is expected, and so no error.
 func (p *leasedPartition) maybeReleased() bool {
 	p.d.mu.Lock()

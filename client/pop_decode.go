@@ -11,15 +11,22 @@ import (
 )
 
 // decodePop decodes the response to a pop, or to an ack with a pop. encoding/json is several times slower than the scanner, so it gets
-// only responses without messages and those that the scanner refuses, for example because of a payload with invalid UTF-8.
+// only empty responses and those that the scanner refuses, for example because of a payload with invalid UTF-8.
 func (r *reply) decodePop() (got popResponse, err error) {
-	if wire.WalkResponse(r.body, got.set) != nil || got.Messages == nil {
+	got.Messages = make([]Message, 0, countMessages(r.body))
+	if wire.WalkResponse(r.body, got.set) != nil || len(got.Messages)+len(got.Acks) == 0 {
 		got = popResponse{}
 		err = r.decode(&got)
 		got.zeroFailures = len(got.Messages) > 0 && r.hasZeroFailures()
 	}
 	got.leasedAt = r.sentAt
 	return got, err
+}
+
+// countMessages estimates how many messages a response has. A payload may have the same key, so the body's size limits the result.
+func countMessages(body []byte) int {
+	const minMessageBytes = 256
+	return min(bytes.Count(body, []byte(`ExpiresAt":`)), len(body)/minMessageBytes)
 }
 
 func (r *reply) hasZeroFailures() bool {
@@ -33,9 +40,6 @@ var errEmptyObject = errors.New("a list has an empty object")
 func (p *popResponse) set(list string, i int, key, value []byte) error {
 	switch {
 	case list == "messages":
-		if p.Messages == nil {
-			p.Messages = make([]Message, 0, len(p.Acks))
-		}
 		if !growTo(&p.Messages, i) {
 			return errEmptyObject
 		}
@@ -61,30 +65,6 @@ func growTo[T any](list *[]T, i int) bool {
 		*list = append(*list, *new(T))
 	}
 	return i < len(*list)
-}
-
-func (r *AckResult) set(key, value []byte) error {
-	switch string(key) {
-	case "transactionId":
-		return setText(&r.TransactionID, value, "")
-	case "success":
-		return setBool(&r.Success, value)
-	case "error":
-		return setText(&r.Error, value, "")
-	case "leaseReleased":
-		return setBool(&r.LeaseReleased, value)
-	case "dlq":
-		return setBool(&r.DLQ, value)
-	case "noop":
-		return setBool(&r.Noop, value)
-	case "code":
-		return json.Unmarshal(value, &r.Code)
-	case "outcome":
-		return json.Unmarshal(value, &r.Outcome)
-	case "cancelledOffset":
-		return json.Unmarshal(value, &r.CancelledOffset)
-	}
-	return nil
 }
 
 func (m *Message) set(key, value []byte, previous *Message) (err error) {

@@ -91,6 +91,7 @@ func (i Item) encode() (item, error) {
 func jobResources(items ...item) (writes []resource) {
 	for n := range items {
 		if i := &items[n]; i.named {
+			writes = slices.Grow(writes, len(items)-n)
 			writes = append(writes, jobResource(i.Queue, i.Partition, i.TransactionID))
 		}
 	}

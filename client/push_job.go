@@ -176,22 +176,19 @@ func (p *pushJob) request(ctx context.Context, indexes []int) *Error {
 }
 
 func (p *pushJob) requestImmediate(ctx context.Context, indexes []int) error {
-	var body struct {
-		Items []*item `json:"items"`
-	}
-	for _, i := range indexes {
-		body.Items = append(body.Items, &p.items[i])
+	items := make([]*item, len(indexes))
+	for n, i := range indexes {
+		items[n] = &p.items[i]
 	}
 	path := "/api/v1/push"
-	if p.c.noSpool || slices.ContainsFunc(body.Items, func(i *item) bool { return i.DedupUntil != "" }) {
+	if p.c.noSpool || slices.ContainsFunc(items, func(i *item) bool { return i.DedupUntil != "" }) {
 		path += "?spool=false"
 	}
-	var response []struct {
-		PushResult
-		Offset     *int64          `json:"offset"`
-		DedupUntil wire.DedupUntil `json:"dedupUntil"`
+	r, err := p.c.do(ctx, &call{method: "POST", path: path, body: encodePush(items), repeatable: true})
+	if err != nil {
+		return err
 	}
-	r, err := p.c.ask(ctx, &call{method: "POST", path: path, body: body, repeatable: true}, &response)
+	response, err := r.decodePushResults(items)
 	if err != nil {
 		return err
 	}
@@ -200,9 +197,6 @@ func (p *pushJob) requestImmediate(ctx context.Context, indexes []int) error {
 	}
 	for n, i := range indexes {
 		result := response[n].PushResult
-		if result.Offset = -1; response[n].Offset != nil {
-			result.Offset = *response[n].Offset
-		}
 		if result.Status == wire.Duplicate && response[n].DedupUntil != p.items[i].DedupUntil {
 			result = PushResult{
 				Queue: result.Queue, Status: wire.Failed, Offset: -1, Code: wire.InvalidRequest, Outcome: wire.OutcomeNone,

@@ -180,22 +180,15 @@ func (w *consumer) nextPopAfter(messages, workers int) *nextPop {
 	return &nextPop{query: "?" + string(n.AppendQuery(nil))}
 }
 
-// askWithNext is ask for an ack. next may be nil.
-func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out *[]AckResult) (*reply, error) {
-	if next == nil {
-		return c.ask(ctx, k, out)
+// decodeAcksAndNext returns the results of an ack of count messages, and gives next its batch. next may be nil.
+func (r *reply) decodeAcksAndNext(count int, next *nextPop) ([]AckResult, error) {
+	if next == nil || !bytes.HasPrefix(r.body, []byte(wire.NextPrefix)) {
+		return r.decodeAckResults(count)
 	}
-	k.path, k.onOverdue = k.path+next.query, next.onOverdue
-	r, err := c.do(ctx, k)
+	got, err := r.decodePop()
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.HasPrefix(r.body, []byte(wire.NextPrefix)) {
-		return r, r.decode(out)
-	}
-	got, err := r.decodePop()
-	if err == nil {
-		*out, next.got = got.Acks, &got
-	}
-	return r, err
+	next.got = &got
+	return got.Acks, nil
 }

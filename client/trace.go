@@ -79,11 +79,7 @@ func (c *Client) startSend(ctx context.Context, messages ...outgoing) (context.C
 // startCommit is startSend for a transaction. Its messages may go to different queues, so each gets a span of its own.
 func (t *Transaction) startCommit(ctx context.Context) (context.Context, span) {
 	messages := t.c.toTrace(nil, t.timers)
-	for _, op := range t.operations {
-		if push, ok := op.(pushOp); ok {
-			messages = append(messages, t.c.toTrace(push.Items, nil)...)
-		}
-	}
+	messages = append(messages, t.c.toTrace(t.pushed, nil)...)
 	for i, m := range messages {
 		if t.c.tracer != nil && !t.c.creationContext(*m.headers).IsValid() {
 			_, created := t.c.startProducing(ctx, "create", messages[i:i+1])

@@ -13,7 +13,7 @@ import (
 // handed on exactly once. Build it, then commit it once. It is not safe for concurrent use.
 type Transaction struct {
 	c          *Client
-	operations []any // pushOp or ack
+	acks       []ack
 	settled    []Settlement
 	leases     []string
 	made       map[string]bool // transaction ids made here: nobody else can have pushed them
@@ -27,13 +27,13 @@ type Transaction struct {
 
 // Transaction returns an empty transaction.
 func (c *Client) Transaction() *Transaction {
-	return &Transaction{c: c, operations: []any{}, made: map[string]bool{}, repeatable: true}
+	return &Transaction{c: c, made: map[string]bool{}, repeatable: true}
 }
 
 // Push adds items. Unlike in a [Client.Push] a duplicate of a stored message undoes the transaction. Items with a delay
 // or DedupUntil are the exception: their duplicates are listed in [TransactionResult].Skipped.
 func (t *Transaction) Push(items ...Item) *Transaction {
-	encoded := make([]item, 0, len(items))
+	t.pushed = slices.Grow(t.pushed, len(items))
 	for i := range items {
 		e, err := items[i].encode()
 		if err != nil && t.err == nil {
@@ -46,37 +46,33 @@ func (t *Transaction) Push(items ...Item) *Transaction {
 		if items[i].TransactionID == "" {
 			t.made[e.TransactionID] = true
 		}
-		encoded = append(encoded, e)
+		t.pushed = append(t.pushed, e)
 		t.isPush = append(t.isPush, true)
 	}
-	if len(encoded) > 0 {
-		t.pushed = append(t.pushed, encoded...)
-		t.operations = append(t.operations, pushOp{"push", encoded})
-	}
 	return t
-}
-
-type pushOp struct {
-	Type  string `json:"type"`
-	Items []item `json:"items"`
 }
 
 // Ack adds messages as completed.
 func (t *Transaction) Ack(messages ...Message) *Transaction {
+	list := make([]Settlement, len(messages))
 	for i := range messages {
-		t.Settle(Settlement{Message: &messages[i], Status: Completed})
+		list[i] = Settlement{Message: &messages[i], Status: Completed}
 	}
-	return t
+	return t.Settle(list...)
 }
 
 // Settle adds settlements, which obey the rules of [Client.Settle] and may be of different groups and leases.
 func (t *Transaction) Settle(list ...Settlement) *Transaction {
+	t.acks = slices.Grow(t.acks, len(list))
+	t.settled = slices.Grow(t.settled, len(list))
+	messages := make([]Message, len(list)) // copies, because the caller may change its own
 	for i := range list {
 		s := &list[i]
 		a := s.encode()
 		a.Type, a.Group = "ack", s.Message.Group
-		t.operations = append(t.operations, a)
-		t.settled = append(t.settled, Settlement{Message: new(*s.Message), Status: s.Status})
+		messages[i] = *s.Message
+		t.acks = append(t.acks, a)
+		t.settled = append(t.settled, Settlement{Message: &messages[i], Status: s.Status})
 		t.isPush = append(t.isPush, false)
 		t.repeatable = t.repeatable && s.repeatable()
 		if a.LeaseID != "" && !slices.Contains(t.leases, a.LeaseID) {
@@ -168,9 +164,12 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 	ctx, span := t.startCommit(ctx)
 	leased, finish := t.c.trackSettlements(append(slices.Clip(t.settled), reports...))
 	var result TransactionResult
-	if len(reports) > 0 {
+	switch {
+	case len(reports) > 0:
 		result, err = t.commitWith(ctx, leased, reports)
-	} else {
+	case t.completesBatch():
+		result, err = t.commitBatch(ctx, leased)
+	default:
 		result, err = t.commit(ctx, leased)
 	}
 	finish(func(int) (effect, error) {
@@ -206,32 +205,22 @@ func (t *Transaction) AckAndCommit(ctx context.Context, messages ...Message) (Tr
 }
 
 func (t *Transaction) commit(ctx context.Context, c *Client) (TransactionResult, error) {
-	if t.err == nil && len(t.operations)+len(t.kv)+len(t.timers) == 0 {
+	if t.err == nil && len(t.isPush)+len(t.kv)+len(t.timers) == 0 {
 		t.err = errors.New("the transaction is empty")
 	}
 	if t.err != nil {
 		return TransactionResult{}, t.err
 	}
-	body := struct {
-		Operations []any     `json:"operations"`
-		Leases     []string  `json:"requiredLeases,omitempty"`
-		KV         []KVOp    `json:"kv,omitempty"`
-		Timers     []timerOp `json:"timers,omitempty"`
-	}{t.operations, t.leases, t.kv, t.timers}
-	var answer struct {
-		ID      string            `json:"transactionId"`
-		Success bool              `json:"success"`
-		Results []OperationResult `json:"results"`
-		Reason  string            `json:"reason"`
-		Code    wire.Code         `json:"code"`
-		Error   string            `json:"error"`
-		Index   *int              `json:"failedIndex"`
-		Order   string            `json:"resultOrder"`
-
-		CancelledOffset *int64 `json:"cancelledOffset"`
+	body, err := t.encode()
+	if err != nil {
+		return TransactionResult{}, err
 	}
-	writes := slices.Concat(jobResources(t.pushed...), timerResources(t.timers...), kvResources(t.kv))
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat(), writes: writes}, &answer)
+	writes := append(jobResources(t.pushed...), slices.Concat(timerResources(t.timers...), kvResources(t.kv))...)
+	r, err := c.do(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat(), writes: writes})
+	if err != nil {
+		return TransactionResult{}, err
+	}
+	answer, err := r.decodeTransaction(t)
 	if err != nil {
 		return TransactionResult{}, err
 	}

@@ -25,7 +25,7 @@ import (
 type call struct {
 	method string
 	path   string // escaped, with the query
-	body   any    // marshalled once; nil sends none
+	body   any    // marshalled once, unless it is an encodedBody; nil sends none
 
 	// repeatable says that carrying it out twice is harmless, so that it may be repeated after an unknown outcome.
 	repeatable bool
@@ -66,8 +66,8 @@ type reply struct {
 
 // do carries out a call under the policy of the client.
 func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
-	var body []byte
-	if k.body != nil {
+	body, encoded := k.body.(encodedBody)
+	if k.body != nil && !encoded {
 		var err error
 		if body, err = marshal(k.body); err != nil {
 			return nil, err

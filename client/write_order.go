@@ -58,15 +58,15 @@ func (o *writeOrder) join(k *orderedCall) {
 	if o.queues == nil {
 		o.queues, o.accepted = map[resource][]*orderedCall{}, map[string]extent{}
 	}
+	alone := []*orderedCall{k} // its queues can share this, because append copies a full slice
 	for _, r := range k.writes {
-		queue := o.queues[r]
-		if len(queue) > 0 {
-			if queue[len(queue)-1] == k {
-				continue
-			}
+		switch queue := o.queues[r]; {
+		case len(queue) == 0:
+			o.queues[r] = alone
+		case queue[len(queue)-1] != k:
+			o.queues[r] = append(queue, k)
 			k.behind++
 		}
-		o.queues[r] = append(queue, k)
 	}
 	if k.behind > 0 {
 		k.ready = make(chan struct{})

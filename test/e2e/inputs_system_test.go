@@ -35,5 +35,6 @@ func TestTransactionResultOrder(t *testing.T) {
 		if err != nil || len(r.Results) != 3 || r.Results[1].TransactionID != "y" || r.Results[2].Type != "ack" {
 			t.Errorf("%s first: %+v, %v", first, r, err)
 		}
+		compareBatchCommits(t, c)
 	}
 }
