@@ -71,13 +71,18 @@ def encode_payload(codec: Codec, value: object) -> bytes:
 def encode_object(**members: object) -> bytes:
     """Returns a JSON object. Members that are None are left out, and bytes are inserted as JSON text."""
     parts = []
+    for name, value in members.items():
+        if value is not None:
+            parts.append(b'"%s":%s' % (name.encode(), value if isinstance(value, bytes) else encode_value(value)))
+    return b"{%s}" % b",".join(parts)
+
+
+def encode_value(value: object) -> bytes:
+    """Encodes a part of a request that has no payload."""
     try:
-        for name, value in members.items():
-            if value is not None:
-                parts.append(b'"%s":%s' % (name.encode(), value if isinstance(value, bytes) else _encoder.encode(value).encode()))
+        return _encoder.encode(value).encode()
     except (TypeError, ValueError) as error:
         raise invalid(f"cannot encode the request: {error}") from error
-    return b"{%s}" % b",".join(parts)
 
 
 def encode_array(elements: Iterable[bytes]) -> bytes:

@@ -178,6 +178,21 @@ def split_leases(messages: list[dict[str, Any]], length: int = 0, warn_of_retry:
     return [Lease(list(part), length, warn_of_retry, age) for _, part in groupby(messages, itemgetter("leaseId", "partitionId"))]
 
 
+def without_implied(acks: list[Ack]) -> list[Ack]:
+    """Returns only the last ack if all complete messages of one ordered lease, since that completes the earlier ones too."""
+    if len(acks) < 2:
+        return acks
+    *earlier, last = acks
+    lease, last_id = last.delivery.lease, last.delivery.fields["transactionId"]
+
+    def implied(ack: Ack) -> bool:
+        precedes = ack.delivery.lease is lease and ack.delivery.position < last.delivery.position
+        # Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
+        return precedes and ack.status == "completed" and ack.delivery.fields["transactionId"] != last_id
+
+    return [last] if not lease.unordered and all(map(implied, earlier)) else acks
+
+
 @asynccontextmanager
 async def settling(acks: Sequence[Ack]) -> AsyncIterator[list[Ack]]:
     """Locks the leases of acks, and refuses acks that would move a cursor past unfinished messages.

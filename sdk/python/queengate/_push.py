@@ -18,7 +18,7 @@ from itertools import islice, takewhile
 from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 from ._clock import time_limit
-from ._codec import encode_array, encode_object
+from ._codec import encode_array, encode_object, encode_value
 from ._connections import Connections
 from ._errors import Duration, PushError, PushResult, QueengateError, UnavailableError, invalid, seconds
 from ._fork import detect_fork, reset_after_fork
@@ -95,6 +95,13 @@ def untraced_request(member: str, item: EncodedItem) -> Callable[[], bytes] | No
     return lambda: encode_object(**{member: encode_array([encode()])})
 
 
+def _encode_plain_item(queue: str, partition: str | None, transaction_id: str, payload: bytes) -> bytes:
+    """Encodes the most common item, in half the time of `encode_message`."""
+    in_partition = b"" if partition is None else b',"partition":' + encode_value(partition)
+    members = encode_value(queue), in_partition, encode_value(transaction_id), payload
+    return b'{"queue":%s%s,"transactionId":%s,"payload":%s}' % members
+
+
 def encode_item(queue: str, payload: bytes, partition: str | None, transaction_id: str | None,
                 headers: Headers | None, traced: Headers | None, delay: Duration | None, at: datetime | None,
                 dedup_until: DedupUntil | None = None, replace: bool = False) -> EncodedItem:
@@ -108,6 +115,8 @@ def encode_item(queue: str, payload: bytes, partition: str | None, transaction_i
     if delay is None and at is None:
         if replace:
             raise invalid("replace needs delay or at")
+        if not (headers or traced or dedup_until):
+            return EncodedItem(transaction_id, _encode_plain_item(queue, partition, transaction_id, payload), resource=resource)
         item = encode_message(transaction_id, resource, headers, traced, queue=queue, partition=partition,
                               transactionId=transaction_id, payload=payload, dedupUntil=dedup_until)
         return item._replace(unique=True) if dedup_until else item

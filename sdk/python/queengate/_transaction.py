@@ -7,11 +7,11 @@ from collections.abc import Callable
 from datetime import datetime, timezone
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ._codec import JSON, encode_array, encode_object, encode_payload
+from ._codec import JSON, encode_array, encode_object, encode_payload, encode_value
 from ._delivery import BaseMessage, lease_retry, settle
 from ._errors import Duration, LeaseLostError, QueengateError, TransactionError, invalid, seconds
 from ._kv import expiry
-from ._lease import Ack, Delivery, settling
+from ._lease import Ack, Delivery, settling, without_implied
 from ._push import DedupUntil, EncodedItem, Headers, encode_item, encode_message, new_id, resources_of
 from ._tracing import Outgoing
 from ._transport import Response, Transport
@@ -184,7 +184,8 @@ class TransactionBuilder:
         traced = any(item.untraced for item in self._pushes + self._timers)
         writes = resources_of(self._pushes + self._timers) + self._kv_writes
         try:
-            async with self._transport.in_order(writes, under_lease=bool(self._acks)), settling(self._acks) as acks:
+            async with self._transport.in_order(writes, under_lease=bool(self._acks)), settling(self._acks) as all_acks:
+                acks = without_implied(all_acks)
                 response = await self._transport.request(
                     "POST", "transaction", self._body(acks), repeatable=self._repeatable or bool(self._markers),
                     retry=lease_retry(self._transport, (ack.delivery.lease for ack in acks), commit=True),
@@ -201,10 +202,11 @@ class TransactionBuilder:
             return encode_array(item.untraced() if untraced and item.untraced else item.body for item in items)
 
         # With pushes first, failedIndex means the same under both of the server's result orders.
-        operations = [encode_object(**ack.members(), type="ack", consumerGroup=ack.delivery.fields["consumerGroup"])
-                      for ack in acks]
-        if self._pushes:
-            operations.insert(0, encode_object(type="push", items=encode(self._pushes)))
+        operations = [encode_object(type="push", items=encode(self._pushes))] if self._pushes else []
+        if acks:  # one call of the encoder costs a third of one for each
+            listed = encode_value([{"type": "ack", **ack.members(), "consumerGroup": ack.delivery.fields["consumerGroup"]}
+                                   for ack in acks])
+            operations.append(listed[1:-1])
         return encode_object(operations=encode_array(operations), kv=encode_array(self._kv) if self._kv else None,
                              timers=encode(self._timers) if self._timers else None)
 

@@ -219,6 +219,27 @@ class AsyncTest(unittest.IsolatedAsyncioTestCase):
         await self.queue.ack(second, first)
         self.assertEqual(await self.queue.depth(), 0)
 
+    async def test_transaction_hands_on_a_batch(self):
+        await self.queue.push_many(Item(n) for n in range(7))
+        messages = await self.queue.pop(wait=PATIENCE)
+        output = self.qg.queue(unique())
+
+        async def hand_on(batch, marker):
+            async with self.qg.transaction() as tx:
+                tx.once(output.name, marker, ttl=600)
+                for message in batch:
+                    tx.push(output, message.data).ack(message)
+            return tx.already_done
+
+        with self.assertRaisesRegex(InvalidRequestError, "would skip it"):
+            await hand_on(messages[0:3:2], "gap")
+        self.assertFalse(await hand_on(messages[:3], "first"))
+        self.assertTrue(await hand_on(messages[3:5], "first"))
+        self.assertEqual(await self.queue.depth(), 2)
+        self.assertFalse(await hand_on(messages[:4:-1], "reversed"))
+        self.assertEqual(await self.queue.depth(), 0)
+        self.assertEqual([message.data for message in await output.pop(wait=PATIENCE)], [0, 1, 2, 6, 5])
+
     async def test_payload_that_python_cannot_parse_fails_alone(self):
         async with AsyncQueengate(URL, KEY, codec=RAW_JSON) as raw:
             queue = raw.queue(self.queue.name)

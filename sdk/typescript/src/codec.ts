@@ -65,10 +65,32 @@ function typeName(value: unknown): string {
   return Object.prototype.toString.call(value).slice(8, -1);
 }
 
+/** Deeper values, among them cyclic ones, take the slow path. */
+const MAX_PLAIN_DEPTH = 16;
+
+/** Whether a value has only what JSON has, apart from undefined members. Such a value needs no replacer. */
+function isPlain(value: unknown, depth = 0): boolean {
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return true;
+  if (typeof value !== 'object') return Number.isFinite(value);
+  if (depth === MAX_PLAIN_DEPTH || 'toJSON' in value) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (prototype === Array.prototype) {
+    for (const element of value as unknown[]) if (!isPlain(element, depth + 1)) return false;
+    return true;
+  }
+  if (prototype !== Object.prototype) return false;
+  return Object.values(value).every((member) => member === undefined || isPlain(member, depth + 1));
+}
+
+/** A replacer makes `JSON.stringify` several times slower. */
+function stringify(value: unknown): string | undefined {
+  return isPlain(value) ? JSON.stringify(value) : JSON.stringify(value, refuseLossyValue);
+}
+
 /** Returns JSON text. It refuses values that `JSON.stringify` would silently change or that the server would refuse. */
 export function encode<T>(value: T, codec?: Codec<T>): string {
   try {
-    const json = codec ? codec.encode(value) : (JSON.stringify(value, refuseLossyValue) as string | undefined);
+    const json = codec ? codec.encode(value) : stringify(value);
     if (json === undefined) throw new TypeError('the value is missing; use null for an empty one');
     // A codec's text becomes part of the request body, so it must be exactly one JSON value.
     const canonical = codec ? JSON.stringify(JSON.parse(json)) : json;

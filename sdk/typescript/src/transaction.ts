@@ -158,7 +158,7 @@ export class Transaction {
 
   #body(acks: wire.AckRequest[], toJSON: (message: Encoded) => string): string {
     // Pushes come first, so failedIndex means the same in both of the server's result orders.
-    const operations = this.#items.map((item) => `{"type":"push","items":[${toJSON(item)}]}`);
+    const operations = this.#items.length > 0 ? [`{"type":"push","items":[${this.#items.map(toJSON).join(',')}]}`] : [];
     for (const ack of acks) operations.push(JSON.stringify({ type: 'ack', ...ack }));
     const kv = this.#kv.map((operation) => operation.json).join(',');
     return `{"operations":[${operations.join(',')}],"kv":[${kv}],"timers":[${this.#timers.map(toJSON).join(',')}]}`;
