@@ -22,7 +22,7 @@ PIP_INSTALL := $(PIP) install --no-deps --no-compile --root-user-action ignore
 ARGS ?=
 SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 
-.PHONY: FORCE help build dashboard manual sdk-packages run install dist cross compat compat/quick fuzz bench
+.PHONY: FORCE help build dashboard manual sdk-packages run install dist cross compat compat/quick fuzz bench bench/headline
 .PHONY: test test/rest test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/celery test/django test/adapters test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
@@ -371,6 +371,22 @@ bench: $(if $(call BENCH_RUNS,sdks),sdk-setup) $(if $(call BENCH_RUNS,apps)$(cal
 	@scripts/need.sh postgres
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
 	go run ./test/bench $(ARGS)
+
+# $(call HEADLINE,NAME,FLAGS) writes the report bin/headline/NAME.md.
+HEADLINE = $(MAKE) --no-print-directory bench ARGS="$2 -out bin/headline/$1.md $(ARGS)"
+bench/headline: ## the headline figures of the performance page, as reports in bin/headline
+	@scripts/need.sh java rabbitmq nginx
+	rm -rf bin/headline
+	mkdir -p bin/headline
+	git describe --always --dirty >bin/headline/commit.txt
+	$(call HEADLINE,pushes,-group apps -only push -reps 5 -time 2s)
+	$(call HEADLINE,jobs,-group apps -only noop -reps 9 -time 2s)
+	$(call HEADLINE,peers,-group peers -hex -reps 5 -time 2s)
+	$(call HEADLINE,peers-separate,-group peers -only flow -separate -hex -reps 5 -time 2s)
+	$(call HEADLINE,pipeline,-group pipeline)
+	$(call HEADLINE,proxies,-group proxies -only push -reps 5 -time 5s)
+	$(call HEADLINE,handshakes,-group proxies -only handshake -reps 5 -time 2s)
+	$(call HEADLINE,kafka,-group kafka -reps 3 -time 2s)
 
 lint: $(WEB)/node_modules/.all-packages $(APPS)/app.js ## vet, staticcheck, golangci-lint (on changed lines), tsc, ESLint, Prettier, flake8 and mypy
 	scripts/npm-check.sh $(WEB)
