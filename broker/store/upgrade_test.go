@@ -84,9 +84,9 @@ func TestTheBaselineIsRecorded(t *testing.T) {
 		}
 	}
 	conn := w.connect()
-	all := make([]oldStatement, len(statements))
-	for i, sql := range statements {
-		all[i] = w.describe(conn, sql)
+	var all []oldStatement
+	for _, sql := range slices.Concat(statements, featureStatements(t)) {
+		all = append(all, w.describe(conn, sql))
 	}
 	golden, err := json.MarshalIndent(all, "", "\t")
 	if err != nil {
@@ -224,28 +224,74 @@ func TestBrokersOfTheReleaseBeforeWorkOnThisSchema(t *testing.T) {
 }
 
 func statementsStillWork(t *testing.T, release string) {
-	ctx := t.Context()
-	old, upgraded := before(t, release), before(t, release)
-	if err := migrations.Apply(ctx, upgraded.Config(), migrations.Broker); err != nil {
+	old, upgraded := before(t, release), afterUpgrade(t, release)
+	for _, s := range oldStatements(t, release) {
+		if err := s.replay(t, old, upgraded); err != nil {
+			t.Errorf("a statement of release %s %v\n%s", release, err, s.SQL)
+		}
+	}
+}
+
+// afterUpgrade returns a release's database after today's migrations.
+func afterUpgrade(t *testing.T, release string) *pgx.Conn {
+	t.Helper()
+	conn := before(t, release)
+	if err := migrations.Apply(t.Context(), conn.Config(), migrations.Broker); err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range oldStatements(t, release) {
-		now, err := describeOn(ctx, upgraded, s.SQL)
-		if err != nil {
-			t.Errorf("a statement of the release before does not go any more: %v\n%s", err, s.SQL)
-			continue
+	return conn
+}
+
+// replay returns an error if the statement behaves differently on the upgraded database.
+func (s *oldStatement) replay(t *testing.T, old, upgraded *pgx.Conn) error {
+	t.Helper()
+	now, err := describeOn(t.Context(), upgraded, s.SQL)
+	if err != nil {
+		return fmt.Errorf("cannot be prepared: %w", err)
+	}
+	if d := cmp.Diff(*s, now); d != "" {
+		return fmt.Errorf("changed its types (-before +now):\n%s", d)
+	}
+	was, is := s.run(t, old), s.run(t, upgraded)
+	lists := strings.Contains(s.SQL, "FROM pg_stat_user_tables") || strings.Contains(s.SQL, "FROM queen.transfer_tables()")
+	if lists && !strings.HasPrefix(is, "error") {
+		return nil // it lists the tables, for people or for a move, and a release may add some
+	}
+	if was != is {
+		return fmt.Errorf("changed its result from %q to %q", was, is)
+	}
+	return nil
+}
+
+// Each of these migrations breaks a statement that 0.9.0 keeps under broker/internal.
+func TestReplayNoticesAMigrationThatBreaksAFeature(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	const release = "039894d"
+	old, upgraded := before(t, release), afterUpgrade(t, release)
+	recorded := oldStatements(t, release)
+	for _, tc := range []struct{ migration, statement, want string }{
+		{"ALTER TABLE queen.kafka_producers RENAME next_sequence TO next", "queen.sequence_after(b.sequence", "cannot be prepared"},
+		{"ALTER TABLE queen.dedup_pages ALTER last_entry TYPE numeric", "INSERT INTO queen.dedup_pages", "changed its types"},
+		{
+			"ALTER TABLE queen.system_state ADD owner text NOT NULL DEFAULT ''; ALTER TABLE queen.system_state ALTER owner DROP DEFAULT",
+			"VALUES ('control_database', '{}')", "changed its result",
+		},
+		{"ALTER FUNCTION queen.retry_job RENAME TO retry_one_job", "queen.retry_job($1", "cannot be prepared"},
+	} {
+		i := slices.IndexFunc(recorded, func(s oldStatement) bool { return strings.Contains(s.SQL, tc.statement) })
+		if i < 0 {
+			t.Fatalf("the baseline has no statement with %q", tc.statement)
 		}
-		if d := cmp.Diff(s, now); d != "" {
-			t.Errorf("a statement of the release before changed its types (-before +now):\n%s", d)
-			continue
+		if err := recorded[i].replay(t, old, upgraded); err != nil {
+			t.Fatalf("before %s: %v", tc.migration, err)
 		}
-		was, is := s.run(t, old), s.run(t, upgraded)
-		lists := strings.Contains(s.SQL, "FROM pg_stat_user_tables") || strings.Contains(s.SQL, "FROM queen.transfer_tables()")
-		if lists && !strings.HasPrefix(is, "error") {
-			continue // it lists the tables, for people or for a move, and a release may add some
+		if _, err := upgraded.Exec(t.Context(), tc.migration); err != nil {
+			t.Fatal(err)
 		}
-		if was != is {
-			t.Errorf("a statement of the release before had %s and has %s:\n%s", was, is, s.SQL)
+		err := recorded[i].replay(t, old, upgraded)
+		if err == nil || !strings.HasPrefix(err.Error(), tc.want) {
+			t.Errorf("after %s: got %v, want %q", tc.migration, err, tc.want)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // cacheableSubprocesses says why the results of these packages may be cached, although their default tests start programs.
 var cacheableSubprocesses = map[string]string{
-	"broker/store":            "only make baseline runs pg_dump",
+	"broker/store":            "only make baseline runs pg_dump, and the test opens the sources that go list names",
 	"client":                  "go list reads imports that the test binary contains",
 	"cmd/queenctl":            "the test binary runs itself, and sh runs scripts that the tests write",
 	"internal/embedpg":        "sleep reads no file",
