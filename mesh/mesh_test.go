@@ -53,8 +53,12 @@ func TestANodeListedAmongItsPeersCountsNoDrops(t *testing.T) {
 	t.Parallel()
 	ln := listen(t)
 	n := start(t, "n", ln, Config{Secrets: []string{secret}, Peers: []string{ln.Addr().String()}})
-	testkit.Eventually(t, 20*time.Second, "a link to its own address", func() bool { n.mu.Lock(); defer n.mu.Unlock(); return len(n.links) == 1 })
-	testkit.Eventually(t, 20*time.Second, "a broadcast without a drop", func() bool {
+	testkit.Eventually(t, testkit.Patience, "a link to its own address", func() bool {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return len(n.links) == 1
+	})
+	testkit.Eventually(t, testkit.Patience, "a broadcast without a drop", func() bool {
 		before := n.Stats().Dropped
 		n.Broadcast(FirstKind, nil)
 		return n.Stats().Dropped == before
@@ -86,7 +90,7 @@ func TestAStrangerIsRefusedByBothSidesAndCounted(t *testing.T) {
 			t.Parallel()
 			b := start(t, "b", listen(t), Config{Secrets: []string{c.listens}})
 			a := start(t, "a", listen(t), Config{Secrets: []string{c.dials}, Peers: []string{b.addr}})
-			testkit.Eventually(t, 20*time.Second, "a refusal", func() bool { return b.Stats().Refused >= 1 })
+			testkit.Eventually(t, testkit.Patience, "a refusal", func() bool { return b.Stats().Refused >= 1 })
 			a.Broadcast(FirstKind, []byte("x"))
 			if s := a.Stats(); s.Out != 0 || s.Dropped != 1 || b.Stats().Received != 0 {
 				t.Errorf("counters are %+v and %+v", s, b.Stats())
@@ -123,7 +127,7 @@ func TestARecordedConnectionIsWorthNothing(t *testing.T) {
 	b.hears(heard{"a", FirstKind, "x"})
 	record := wire.sent()
 	a.stop()
-	testkit.Eventually(t, 20*time.Second, "the end of the connection", func() bool { return b.Stats().In == 0 })
+	testkit.Eventually(t, testkit.Patience, "the end of the connection", func() bool { return b.Stats().In == 0 })
 
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", b.addr)
 	if err != nil {
@@ -133,7 +137,7 @@ func TestARecordedConnectionIsWorthNothing(t *testing.T) {
 	if _, err := conn.Write(record); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, 20*time.Second, "the refusal of the recording", func() bool { return b.Stats().Refused == 1 })
+	testkit.Eventually(t, testkit.Patience, "the refusal of the recording", func() bool { return b.Stats().Refused == 1 })
 	if s := b.Stats(); s.Received != 1 || s.In != 0 {
 		t.Errorf("counters are %+v", s)
 	}
@@ -178,7 +182,7 @@ func TestAFrameThatIsRepeatedOrChangedEndsTheConnection(t *testing.T) {
 			if _, err := wire.side.Write(record); err != nil {
 				t.Fatal(err)
 			}
-			testkit.Eventually(t, 20*time.Second, "the end of the connection", func() bool { return b.Stats().In == 0 || len(b.c) > 0 })
+			testkit.Eventually(t, testkit.Patience, "the end of the connection", func() bool { return b.Stats().In == 0 || len(b.c) > 0 })
 			if len(b.c) > 0 {
 				t.Fatalf("a forged frame was heard: %+v", <-b.c)
 			}
@@ -198,17 +202,21 @@ func TestAnIncompleteStrangerIsShownOut(t *testing.T) {
 		defer c.Close()
 		conns = append(conns, c)
 	}
-	testkit.Eventually(t, 20*time.Second, "all of them at the door", func() bool { b.mu.Lock(); defer b.mu.Unlock(); return b.inflight == maxHandshakes })
+	testkit.Eventually(t, testkit.Patience, "all of them at the door", func() bool {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		return b.inflight == maxHandshakes
+	})
 	one, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", b.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer one.Close()
-	testkit.Eventually(t, 20*time.Second, "the one too many", func() bool { return b.Stats().Refused == 1 })
+	testkit.Eventually(t, testkit.Patience, "the one too many", func() bool { return b.Stats().Refused == 1 })
 	if _, err := conns[0].Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, 20*time.Second, "the one that speaks another protocol", func() bool { return b.Stats().Refused == 2 })
+	testkit.Eventually(t, testkit.Patience, "the one that speaks another protocol", func() bool { return b.Stats().Refused == 2 })
 	a := start(t, "a", listen(t), Config{Secrets: []string{secret}, Peers: []string{b.addr}})
 	a.connected(1, 0) // there is room again
 }
@@ -355,7 +363,7 @@ func TestCertificateFilesTrustTheirAuthorityOnly(t *testing.T) {
 	a.Broadcast(FirstKind, []byte("x"))
 	b.hears(heard{"a", FirstKind, "x"})
 	start(t, "f", listen(t), foreign)
-	testkit.Eventually(t, 20*time.Second, "a refusal", func() bool { return b.Stats().Refused >= 1 })
+	testkit.Eventually(t, testkit.Patience, "a refusal", func() bool { return b.Stats().Refused >= 1 })
 
 	bad := c
 	bad.CAFile = bad.KeyFile

@@ -82,14 +82,14 @@ func (n *node) hears(want heard) {
 		if got != want {
 			n.t.Fatalf("heard %+v, want %+v", got, want)
 		}
-	case <-time.After(20 * time.Second):
-		n.t.Fatalf("not within 20 s: %+v", want)
+	case <-time.After(testkit.Patience):
+		n.t.Fatalf("timed out waiting for %+v", want)
 	}
 }
 
 func (n *node) connected(out, in int64) {
 	n.t.Helper()
-	testkit.Eventually(n.t, 20*time.Second, "connections", func() bool { s := n.Stats(); return s.Out == out && s.In == in })
+	testkit.Eventually(n.t, testkit.Patience, "connections", func() bool { s := n.Stats(); return s.Out == out && s.In == in })
 }
 
 // wiretap is a network between a dialler and a node that can be read and written.

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -46,7 +47,7 @@ func TestAClaimInAnAcksCommitDoesNotWaitForADeletion(t *testing.T) {
 				if w.scan("SELECT committed = 0 AND worker_id IS NULL FROM queen.log_consumers", nil, &acked); err != nil || !acked {
 					t.Errorf("error %v; acked without a new lease: %v", err, acked)
 				}
-			case <-time.After(20 * time.Second):
+			case <-time.After(testkit.Patience):
 				t.Error("it waits for the partition")
 			}
 		})

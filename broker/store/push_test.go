@@ -420,7 +420,7 @@ func (w *writer) checkLog(p Partition) {
 // awaitLockWait returns when a session of the database waits for a lock.
 func (w *writer) awaitLockWait() {
 	w.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); w.count(waitersSQL) == 0; {
+	for deadline := time.Now().Add(testkit.Patience); w.count(waitersSQL) == 0; {
 		if time.Now().After(deadline) {
 			w.t.Fatal("nobody waits for a lock")
 		}

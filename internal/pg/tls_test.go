@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
@@ -118,7 +119,7 @@ func TestTLSModes(t *testing.T) {
 			tc.c.MaxConn = 1
 			pool := open(t, tc.c)
 			var encrypted bool
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), testkit.Patience)
 			defer cancel()
 			err := pool.QueryRow(ctx, "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").Scan(&encrypted)
 			switch {

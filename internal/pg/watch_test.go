@@ -76,7 +76,7 @@ func TestStatementsOnAHungServerAreAborted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ask(t, watch, 20*time.Second); err != nil {
+	if _, err := ask(t, watch, testkit.Patience); err != nil {
 		t.Fatal(err)
 	}
 	server.Freeze()
@@ -96,7 +96,7 @@ func TestStatementsOnAHungServerAreAborted(t *testing.T) {
 		t.Errorf("the frozen server was dialled %d times", n)
 	}
 	server.Thaw()
-	if _, err := ask(t, watch, 20*time.Second); err != nil {
+	if _, err := ask(t, watch, testkit.Patience); err != nil {
 		t.Errorf("after the thaw: %v", err)
 	}
 	if _, err := idle.Exec(t.Context(), "SELECT 1"); err != nil {
@@ -112,8 +112,8 @@ func TestStatementsOnASlowServerContinue(t *testing.T) {
 	pool, watch, _ := watched(t, server)
 	began := time.Now()
 	done := sleeping(t, server, pool)
-	testkit.Eventually(t, 12*time.Second, "the statement to take its time", func() bool { return time.Since(began) > 2*quiet })
-	asked, err := ask(t, watch, 20*time.Second)
+	testkit.Eventually(t, testkit.Patience, "the statement to take its time", func() bool { return time.Since(began) > 2*quiet })
+	asked, err := ask(t, watch, testkit.Patience)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,13 +147,13 @@ func TestWatchBypassesThePool(t *testing.T) {
 		defer conn.Release()
 	}
 	for range 2 {
-		if _, err := ask(t, watch, 20*time.Second); err != nil {
+		if _, err := ask(t, watch, testkit.Patience); err != nil {
 			t.Error(err)
 		}
 		server.Exec("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'")
 	}
 	server.Stop()
-	if _, err := ask(t, watch, 20*time.Second); err == nil {
+	if _, err := ask(t, watch, testkit.Patience); err == nil {
 		t.Error("a server that is stopped answers")
 	}
 }

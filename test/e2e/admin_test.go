@@ -18,7 +18,7 @@ func limitLevel(r adminReply, name string) wire.LimitLevel {
 // awaitPush repeats a push until a change is in force.
 func (a adminClient) awaitPush(status int) {
 	a.t.Helper()
-	testkit.Eventually(a.t, 20*time.Second, "the change to apply to pushes", func() bool {
+	testkit.Eventually(a.t, testkit.Patience, "the change to apply to pushes", func() bool {
 		return a.do("POST /api/v1/push", items("orders", "p", uniqueSlug(), 1)).status == status
 	})
 }

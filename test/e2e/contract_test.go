@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestPushPopAck(t *testing.T) {
@@ -123,7 +125,7 @@ func TestAGroupOutlivesItsQueue(t *testing.T) {
 		if r.status != http.StatusOK || len(decode[popAnswer](t, r.body).Messages) != 1 {
 			t.Errorf("the parked poll got %d %s", r.status, r.body)
 		}
-	case <-time.After(25 * time.Second):
+	case <-time.After(testkit.Patience):
 		t.Fatal("the parked poll was not woken")
 	}
 }

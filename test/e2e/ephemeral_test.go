@@ -91,8 +91,8 @@ func TestEphemeralPopHoldsALongPollSlotUntilHangUp(t *testing.T) {
 	succeeds := func(path string) func() bool {
 		return func() bool { return c.call(t, "GET", "/api/v1/ephemeral/"+path, nil).status == 200 }
 	}
-	testkit.Eventually(t, 20*time.Second, "the pop to create its queue", succeeds("queues/q/depth"))
+	testkit.Eventually(t, testkit.Patience, "the pop to create its queue", succeeds("queues/q/depth"))
 	c.ephemeral(t, "GET pop?queue=q&wait=true&timeout=1", nil, 429, "parked")
 	hangUp()
-	testkit.Eventually(t, 20*time.Second, "the slot to be free", succeeds("pop?queue=q&wait=true&timeout=1"))
+	testkit.Eventually(t, testkit.Patience, "the slot to be free", succeeds("pop?queue=q&wait=true&timeout=1"))
 }

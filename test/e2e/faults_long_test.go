@@ -27,18 +27,18 @@ func TestPrivatePostgresIsRestartedAfterAKill(t *testing.T) {
 	}
 	noError(t, syscall.Kill(pid, syscall.SIGKILL))
 	c.push(t, items("q", "p", "during", 1))
-	testkit.Eventually(t, 20*time.Second, "PostgreSQL to restart", func() bool {
+	testkit.Eventually(t, testkit.Patience, "PostgreSQL to restart", func() bool {
 		now := postmaster(t, dir)
 		return now != 0 && now != pid && c.db.Ping(t.Context()) == nil
 	})
-	testkit.Eventually(t, 20*time.Second, "pushes to be stored again", func() bool {
+	testkit.Eventually(t, testkit.Patience, "pushes to be stored again", func() bool {
 		return c.push(t, items("q", "p", "after", 1))[0].Status == "duplicate"
 	})
 	wake()
 	if got := c.pop(t, "q", "batch=10&wait=true&timeout=20000").IDs(); got != "before-0 during-0 after-0" {
 		t.Errorf("got %q, want each of the three messages once", got)
 	}
-	testkit.Eventually(t, 20*time.Second, "an empty pop that is not degraded", func() bool {
+	testkit.Eventually(t, testkit.Patience, "an empty pop that is not degraded", func() bool {
 		r := c.call(t, "GET", "/api/v1/pop/queue/q", nil)
 		if r.status != http.StatusNoContent {
 			t.Fatalf("pop: %d %s", r.status, r.body)
@@ -64,7 +64,7 @@ func startPoll(t *testing.T, api apitest.Client) (wake func()) {
 			if err != nil || r.Status != http.StatusOK {
 				t.Errorf("the parked poll: %v %d %s", err, r.Status, r.Body)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(testkit.Patience):
 			t.Error("the parked poll was not woken")
 		}
 	}
@@ -88,7 +88,7 @@ func (f *fleet) hadPush(b *stack.Server) bool {
 func (f *fleet) awaitEmptySpools() {
 	f.t.Helper()
 	for _, b := range f.brokers {
-		testkit.Eventually(f.t, 20*time.Second, "the spools to be empty", func() bool {
+		testkit.Eventually(f.t, testkit.Patience, "the spools to be empty", func() bool {
 			return metric(f.t, "http://"+b.Ops+"/metrics", "queengate_spool_messages") == 0
 		})
 	}

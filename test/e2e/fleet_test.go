@@ -61,7 +61,7 @@ func (f *fleet) start(s *stack.Server) {
 func (f *fleet) serving(b *stack.Server, want float64) {
 	f.t.Helper()
 	for _, g := range f.gateways {
-		testkit.Eventually(f.t, 20*time.Second, fmt.Sprintf("%s to be serving: %v", b.Addr, want), func() bool {
+		testkit.Eventually(f.t, testkit.Patience, fmt.Sprintf("%s to be serving: %v", b.Addr, want), func() bool {
 			return metric(f.t, "http://"+g.Ops+"/metrics", "queengate_proxy_broker_up", `broker="`+b.Addr+`"`, `probe="serving"`) == want
 		})
 	}

@@ -124,5 +124,5 @@ func TestTokens(t *testing.T) {
 		t.Fatalf("before the revocation: %d", got)
 	}
 	c.exec(t, `SELECT queengate.revoke_session($1, now() + interval '1 hour')`, jti)
-	testkit.Eventually(t, 20*time.Second, "a revoked token to be refused", func() bool { return push() == http.StatusUnauthorized })
+	testkit.Eventually(t, testkit.Patience, "a revoked token to be refused", func() bool { return push() == http.StatusUnauthorized })
 }

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
@@ -35,7 +34,7 @@ func TestTooFewOpenFilesAreToldAtTheStart(t *testing.T) {
 	if got := metric(t, p.Credentials.OpsURL+"/metrics", "process_max_fds"); got != 900 {
 		t.Errorf("process_max_fds is %v", got)
 	}
-	testkit.Eventually(t, 20*time.Second, "the log to tell", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the log to tell", func() bool {
 		log, err := os.ReadFile(filepath.Join(dir, "data", "log", "queengate.log"))
 		return err == nil && strings.Contains(string(log), "gateway.max_conns = 50000 wants 100512")
 	})

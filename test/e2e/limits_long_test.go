@@ -77,13 +77,13 @@ func TestVanishingClients(t *testing.T) {
 	}
 	// One round first, so that what the process keeps for good is not counted.
 	leave(park(200))
-	testkit.Eventually(t, 20*time.Second, "the first polls to go", func() bool { return parked() == 0 && waiters() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the first polls to go", func() bool { return parked() == 0 && waiters() == 0 })
 	before := goroutines()
 	conns := park(polls)
 	testkit.Eventually(t, 60*time.Second, "all polls to park", func() bool { return parked() == polls && waiters() == polls })
 	leave(conns)
 	gone := time.Now()
-	testkit.Eventually(t, 20*time.Second, "slots and waiters to come back", func() bool { return parked() == 0 && waiters() == 0 })
+	testkit.Eventually(t, testkit.Patience, "slots and waiters to come back", func() bool { return parked() == 0 && waiters() == 0 })
 	t.Logf("all slots back %v after the clients vanished", time.Since(gone))
 	testkit.Eventually(t, 30*time.Second, "goroutines to come back", func() bool { return goroutines() < before+100 })
 	// A message pushed now is leased to nobody.

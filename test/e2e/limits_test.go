@@ -40,7 +40,7 @@ func TestRetainedBytesBlockAndRelease(t *testing.T) {
 	if r := c.call(t, "DELETE", "/api/v1/resources/queues/q", nil); r.status != http.StatusOK {
 		t.Fatalf("delete: %d %s", r.status, r.body)
 	}
-	testkit.Eventually(t, 20*time.Second, "the deletion to free the storage", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the deletion to free the storage", func() bool {
 		return c.call(t, "POST", "/api/v1/push", body).status == http.StatusCreated
 	})
 }

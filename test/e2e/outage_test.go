@@ -43,7 +43,7 @@ func testCellOutage(t *testing.T, fail, repair func(*pgtest.Server)) {
 	checkGateways := func() {
 		t.Helper()
 		for _, g := range f.gateways {
-			testkit.Eventually(t, 20*time.Second, "the gateway to see no ready broker", func() bool {
+			testkit.Eventually(t, testkit.Patience, "the gateway to see no ready broker", func() bool {
 				if !f.isReady(g) {
 					t.Fatal("a gateway is not ready, so its load balancer would send it no pushes to buffer")
 				}
@@ -64,14 +64,14 @@ func testCellOutage(t *testing.T, fail, repair func(*pgtest.Server)) {
 	repair(cell)
 	f.awaitEmptySpools()
 	wake()
-	testkit.Eventually(t, 20*time.Second, "the gateway to see all brokers ready", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the gateway to see all brokers ready", func() bool {
 		return int(metric(t, "http://"+f.gateways[0].Ops+"/metrics", "queengate_proxy_broker_up", `probe="readyz"`)) == len(f.brokers)
 	})
 	if got := api.Ack(t, "completed", "g", held.Messages...)[0]; !got.Success {
 		t.Errorf("ack of a lease from before the outage: %+v", got)
 	}
 	f.consumed("held", "g")
-	testkit.Eventually(t, 20*time.Second, "an empty pop that is not degraded", func() bool {
+	testkit.Eventually(t, testkit.Patience, "an empty pop that is not degraded", func() bool {
 		r := api.Do(t, "GET", "/api/v1/pop/queue/quiet?consumerGroup=g", nil)
 		return r.Status == http.StatusNoContent && r.Header.Get("X-Queen-Degraded") == ""
 	})
@@ -173,7 +173,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	}
 	for n := range f.gateways {
 		tries := 0
-		testkit.Eventually(t, 20*time.Second, "the allowance", func() bool {
+		testkit.Eventually(t, testkit.Patience, "the allowance", func() bool {
 			tries++
 			return push(n, fmt.Sprint("allowance", tries)) == "month"
 		})
@@ -254,7 +254,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	control.Start()
 	away(0)
 	serves("again")
-	testkit.Eventually(t, 20*time.Second, "the month to be saved, of every life", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the month to be saved, of every life", func() bool {
 		var saved int64
 		if err := f.db.QueryRow(t.Context(), "SELECT coalesce(sum(messages), 0)::bigint FROM queengate.usage_months").Scan(&saved); err != nil {
 			t.Fatal(err)
@@ -264,7 +264,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 		}
 		return saved == pushed
 	})
-	testkit.Eventually(t, 20*time.Second, "the purges to be audited", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the purges to be audited", func() bool {
 		var saved int
 		err := f.db.QueryRow(t.Context(), "SELECT count(*) FROM queengate.data_operations WHERE action = 'dead_letters_purged'").Scan(&saved)
 		return err == nil && saved == len(f.gateways)
@@ -273,7 +273,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := range f.gateways {
-		testkit.Eventually(t, 20*time.Second, "the revocation", func() bool {
+		testkit.Eventually(t, testkit.Patience, "the revocation", func() bool {
 			r, err := f.call(t.Context(), n, "POST", "/api/v1/push", items("q", "p", "y", 1))
 			return err == nil && r.status == http.StatusUnauthorized
 		})

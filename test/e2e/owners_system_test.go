@@ -268,7 +268,7 @@ func testDeletionIsUndone(t *testing.T, op adminClient) {
 	makeDue(op, "clusters", o.slug, "2 hours")
 	op.want(200, "PUT /clusters/"+o.slug+"/status", m{"status": "push_blocked"})
 	o.queues.pushOne(403).has(`{"code":"export_only"}`)
-	testkit.Eventually(t, 5*time.Second, "the billing clock to advance", func() bool { return time.Since(*stopped.To) > time.Second })
+	testkit.Eventually(t, testkit.Patience, "the billing clock to advance", func() bool { return time.Since(*stopped.To) > time.Second })
 	o.owner.want(200, "DELETE "+deletion, nil)
 	o.queues.pushOne(403).has(`{"code":"push_blocked"}`)
 	op.want(200, "PUT /clusters/"+o.slug+"/status", m{"status": "active"})

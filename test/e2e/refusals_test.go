@@ -318,11 +318,11 @@ func TestPlanAndKeyChangesReachTheGateway(t *testing.T) {
 		t.Fatalf("got %d", r.status)
 	}
 	c.override(t, `{"max_queues":2}`)
-	testkit.Eventually(t, 20*time.Second, "a bigger plan", func() bool {
+	testkit.Eventually(t, testkit.Patience, "a bigger plan", func() bool {
 		return c.call(t, "POST", "/api/v1/push", items("two", "p", "a", 1)).status == http.StatusCreated
 	})
 	c.exec(t, `SELECT queengate.revoke_api_key(cluster_id, id) FROM queengate.api_keys WHERE cluster_id = $1::uuid AND name = 'consume'`, c.id)
-	testkit.Eventually(t, 20*time.Second, "a revoked key to be refused", func() bool {
+	testkit.Eventually(t, testkit.Patience, "a revoked key to be refused", func() bool {
 		return c.call(t, "GET", "/api/v1/pop/queue/one", nil, key(c.consume)).status == http.StatusUnauthorized
 	})
 }

@@ -77,7 +77,7 @@ func TestACopyCannotHarmItsOriginal(t *testing.T) {
 		})
 	}
 	wantRefused()
-	testkit.Eventually(t, 10*time.Second, "the broker to count a conflict", func() bool { // the other one may have refused first
+	testkit.Eventually(t, testkit.Patience, "the broker to count a conflict", func() bool { // the other one may have refused first
 		return metric(t, "http://"+broker.Ops+"/metrics", "queengate_broker_control_conflicts_total") > 0
 	})
 	wantAllRoutesRefused(t, s, broker, second, uuid.MustParse(restored.Ask(`SELECT broker_tenant_uuid::text FROM queengate.clusters`)))

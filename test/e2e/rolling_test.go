@@ -5,7 +5,6 @@ package e2e
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/stack"
@@ -38,7 +37,7 @@ func TestLeasesAndPollsSurviveBrokerRestarts(t *testing.T) {
 			t.Errorf("no push reached %s", b.Addr)
 		}
 	}
-	testkit.Eventually(t, 20*time.Second, "multiplexed requests", func() bool {
+	testkit.Eventually(t, testkit.Patience, "multiplexed requests", func() bool {
 		f.api(0).Push(t, items("small", "p", "t", 1))
 		return metric(t, "http://"+f.gateways[0].Ops+"/metrics", "queengate_proxy_broker_idle_streams") > 0
 	})

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
 )
@@ -188,7 +187,7 @@ func TestARolledBackTransactionKeepsTheCountsExact(t *testing.T) {
 	if a := c.transact(t, m{"operations": []m{pushTo("a", "t-0", 1), pushTo("b", "x", 1)}}); a.Success || a.Reason != "duplicate" {
 		t.Fatalf("%+v", a)
 	}
-	testkit.Eventually(t, 20*time.Second, "a third queue to be refused", func() bool {
+	testkit.Eventually(t, testkit.Patience, "a third queue to be refused", func() bool {
 		r := c.call(t, "POST", "/api/v1/push", items("c", "Default", "t", 1))
 		return r.status == http.StatusForbidden && r.refusal(t).Limit != nil && r.refusal(t).Limit.Name == "queues"
 	})
