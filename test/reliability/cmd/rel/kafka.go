@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/deploy/rel/lab"
 )
 
-const kafkaUsage = "[-rounds N]    Kafka clients through HAProxy and three gateways, with kills and rebalances"
+const kafkaUsage = "[-rounds N] [-seed N]    Kafka clients through HAProxy and three gateways, with kills and rebalances"
 
 var kafkaCommand = command{name: "kafka", usage: kafkaUsage, run: runKafka}
 
@@ -28,6 +28,7 @@ func runKafka(ctx context.Context, args []string, stdout, stderr io.Writer) int 
 	flags := flag.NewFlagSet("rel kafka", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	rounds := flags.Int("rounds", 2, "how often each fault is injected")
+	seed := flags.Uint64("seed", 0, "of the faults' order and pauses; 0 draws one")
 	product := flags.String("product", ".", "the product's source, or a folder below it")
 	binary := flags.String("binary", "", "a built product instead of its source")
 	out := flags.String("out", defaultOut(), "where runs are kept")
@@ -40,8 +41,12 @@ func runKafka(ctx context.Context, args []string, stdout, stderr io.Writer) int 
 		return exitUsage
 	}
 	b = b.printingTo(stdout)
+	if *seed == 0 {
+		*seed = uint64(time.Now().UnixNano())
+	}
+	b.say("seed %d", *seed)
 	dir := filepath.Join(b.out, time.Now().UTC().Format("20060102T150405")+"_kafka")
-	r, err := b.kafka(ctx, dir, *rounds)
+	r, err := b.kafka(ctx, dir, *rounds, rand.New(rand.NewPCG(*seed, 0)))
 	b.say("%d records acknowledged, %d commits, %d assignments", r.Acknowledged, r.Commits, r.Rebalances)
 	for _, violation := range r.Violations {
 		b.say("%s", violation)
@@ -62,7 +67,7 @@ func runKafka(ctx context.Context, args []string, stdout, stderr io.Writer) int 
 	return exitPass
 }
 
-func (b *bench) kafka(ctx context.Context, dir string, rounds int) (_ kafka.Result, err error) {
+func (b *bench) kafka(ctx context.Context, dir string, rounds int, random *rand.Rand) (_ kafka.Result, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return kafka.Result{}, err
 	}
@@ -81,11 +86,11 @@ func (b *bench) kafka(ctx context.Context, dir string, rounds int) (_ kafka.Resu
 	if err != nil {
 		return kafka.Result{}, err
 	}
-	return kafka.Run(ctx, l.Balancer.Kafka, tenant.Key, func() error { return b.kafkaFaults(ctx, l, rounds) })
+	return kafka.Run(ctx, l.Balancer.Kafka, tenant.Key, func() error { return b.kafkaFaults(ctx, l, rounds, random) })
 }
 
 // kafkaFaults stops and restarts every gateway, every broker and PostgreSQL, one at a time.
-func (b *bench) kafkaFaults(ctx context.Context, l *lab.Lab, rounds int) error {
+func (b *bench) kafkaFaults(ctx context.Context, l *lab.Lab, rounds int, random *rand.Rand) error {
 	type fault struct {
 		name   string
 		end    func(context.Context, syscall.Signal) error
@@ -100,8 +105,8 @@ func (b *bench) kafkaFaults(ctx context.Context, l *lab.Lab, rounds int) error {
 		faults = append(faults, fault{br.Name, br.End, syscall.SIGKILL, br.Restart})
 	}
 	for range rounds {
-		for _, i := range rand.Perm(len(faults)) {
-			time.Sleep(2*time.Second + rand.N(2*time.Second))
+		for _, i := range random.Perm(len(faults)) {
+			time.Sleep(2*time.Second + time.Duration(random.IntN(2000))*time.Millisecond)
 			f := faults[i]
 			b.say("%s: %s", f.name, f.signal)
 			if err := f.end(ctx, f.signal); err != nil {
