@@ -314,13 +314,13 @@ rel-jobs: ## the same for an unordered queue
 rel-ci: ## the same for both kinds of queue, with a fixed seed and without the rules that have a deadline
 	@$(MAKE) --no-print-directory rel TEST_SEED=$(or $(TEST_SEED),1) ARGS="-no-deadlines -workloads W1,W2,W5,W6,W7,W8,W12,W13 $(ARGS)"
 
-rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (five minutes); ARGS="-part ci" runs a subset
+rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (seven minutes); ARGS="-part ci" runs a subset
 	@scripts/need.sh postgres redis haproxy
 	cd test/reliability && go run ./cmd/rel gate $(SEED_FLAG) $(ARGS)
 
 rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
-	cd test/reliability && go run ./cmd/rel kafka $(ARGS)
+	cd test/reliability && go run ./cmd/rel kafka $(SEED_FLAG) $(ARGS)
 
 # pg_upgrade can reject a minor release that is newer than its own, so both versions come from the same source.
 WITH_TWO_MAJORS = $(if $(if $(findstring -faults,$(ARGS)),$(findstring upgrade,$(ARGS)),all),scripts/with-postgres.sh 17 scripts/with-postgres.sh 15)
@@ -341,9 +341,9 @@ rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-pa
 rel-nightly-1 rel-nightly-2 rel-nightly-3: rel-nightly-%:
 	@$(MAKE) --no-print-directory rel-nightly ARGS="-shard $*/3 -repeat 1 -out $$(mktemp -du) $(ARGS)"
 
-rel-mutants: ## check that the tests catch deliberate bugs; ARGS="-only PATTERN" selects some
+rel-mutants: ## check that the tests catch deliberate bugs; ARGS="-only PATTERN" or MUTANTS_SINCE=COMMIT selects some
 	@scripts/need.sh postgres redis haproxy faketime
-	cd test/reliability && go run ./cmd/rel mutants $(ARGS)
+	cd test/reliability && go run ./cmd/rel mutants $(if $(MUTANTS_SINCE),-since $(MUTANTS_SINCE)) $(ARGS)
 
 rel-mutant-tests rel-mutant-runs: rel-mutant-%:
 	@$(MAKE) --no-print-directory rel-mutants ARGS="-by $* $(ARGS)"
@@ -428,5 +428,5 @@ verify/source:
 	go mod verify
 	cd test/reliability && go mod verify
 
-check: ## the checks that a change must pass; `.ci/run all` has the rest
+check: ## the checks that a change must pass; docs/testing.md has the release check and the full run
 	.ci/run

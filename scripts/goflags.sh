@@ -2,7 +2,7 @@
 # Prints GOFLAGS for tests and linters, which then share their compiled packages.
 #
 # With -trimpath, all checkouts share Go's build cache. Compiling without inlining and debug information takes a third less
-# time, and less than half for go-redis and its importers. The full run (TEST_FULL=1) compiles as a release does.
+# time, and less than half for go-redis and its importers. With TEST_FULL=1, tests compile as a release does.
 set -euo pipefail
 flags=$(go env GOFLAGS)
 add() { [[ " $flags " == *" $1 "* ]] || flags+=${flags:+ }$1; }

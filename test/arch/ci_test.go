@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -69,5 +70,26 @@ func TestCIRunsEveryTestFile(t *testing.T) {
 		case runs && excepted:
 			t.Errorf("CI runs %s: remove it from notInCI", name)
 		}
+	}
+}
+
+func TestReleaseCheckAndSearchesSplitTheFullRun(t *testing.T) {
+	t.Parallel()
+	steps := func(mode string) []string {
+		return strings.Fields(shellInCheckout(t, "TEST_SEED= DRY_RUN=1 .ci/run "+mode))
+	}
+	release := steps("release")
+	for _, step := range append(steps(""), "test/long", "test/postgres18", "rel", "rel-jobs", "rel-gateway", "rel-kafka") {
+		if !slices.Contains(release, strings.TrimSuffix(step, "/quick")) {
+			t.Errorf("the release check lacks %s", step)
+		}
+	}
+	// The release check keeps test/race-quick, because test/race is a search.
+	want := append(steps("all"), "test/race-quick")
+	got := append(steps("searches"), release...)
+	slices.Sort(want)
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
+		t.Errorf("the release check and the searches run %v, want each of %v once", got, want)
 	}
 }

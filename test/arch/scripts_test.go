@@ -117,12 +117,63 @@ func TestLintResultsFollowTheirFolder(t *testing.T) {
 		done`)
 }
 
-func TestFullRunResumes(t *testing.T) {
-	t.Parallel()
-	s := newSample(t, map[string]string{"Makefile": ".DEFAULT:\n\t@echo $@ >>~/ran; [ $@ != \"$$FAIL\" ]\n"})
-	ran := func(command string) string {
+// stepRecorder returns a function that runs a command in a sample, and returns the steps that it ran. The step $FAIL fails.
+func stepRecorder(t *testing.T) func(command string) string {
+	t.Helper()
+	s := newSample(t, map[string]string{"Makefile": ".DEFAULT:\n\t@echo $@$(MUTANTS_SINCE:%=,since) >>~/ran; [ $@ != \"$$FAIL\" ]\n"})
+	return func(command string) string {
 		return strings.Join(strings.Fields(s.shell(": >~/ran; { "+command+"; } >~/log 2>&1 || cat ~/log; cat ~/ran")), " ")
 	}
+}
+
+func TestReleaseCheckBelongsToOneCommit(t *testing.T) {
+	t.Parallel()
+	ran := stepRecorder(t)
+	const passed = `.ci/run release >~/out && grep TEST_SEED=1$ ~/out && grep "Commit $(git rev-parse HEAD) has passed" ~/out`
+	steps := len(strings.Fields(shellInCheckout(t, "TEST_SEED= DRY_RUN=1 .ci/run release")))
+	for _, step := range []struct {
+		command string
+		want    int // with ci-setup, which is never skipped
+	}{
+		{"! TEST_SEED=7 .ci/run release", 0},
+		{"! .ci/run release long", 0},
+		{"! FAIL=compat .ci/run release", steps + 1},
+		{passed, 2},
+		{passed, 1},
+		{"touch NOTES.md; ! .ci/run release", 0},
+		{"git add .; git commit -m notes; " + passed, steps + 1},
+	} {
+		if got := ran(step.command); len(strings.Fields(got)) != step.want {
+			t.Errorf("%s ran %q, want %d steps", step.command, got, step.want)
+		}
+	}
+}
+
+func TestSearchesOutlastUnrelatedCommits(t *testing.T) {
+	t.Parallel()
+	ran := stepRecorder(t)
+	const search = ".ci/run searches long reliability"
+	commit := func(file string) string { return "touch " + file + "; git add .; git commit -m change; " }
+	for _, step := range []struct{ command, want string }{
+		{"! FAIL=fuzz " + search, "fuzz,since rel-recovery,since"},
+		{search, "fuzz,since"},
+		{commit("NOTES.md") + search, ""},
+		{commit("a_test.go") + search, "fuzz,since"},
+		{commit("a.go") + ".ci/run searches rel-recovery", "rel-recovery,since"},
+		{search, "fuzz,since"},
+		{"! .ci/run searches platforms", ""},
+		{"! .ci/run searches fuzz unknown", ""},
+		{"MUTANTS_SINCE=HEAD .ci/run all mutant-runs", "rel-mutant-runs"},
+	} {
+		if got := ran(step.command); got != step.want {
+			t.Errorf("%s ran %q, want %q", step.command, got, step.want)
+		}
+	}
+}
+
+func TestFullRunResumes(t *testing.T) {
+	t.Parallel()
+	ran := stepRecorder(t)
 	for _, step := range []struct{ command, want string }{
 		{"! FAIL=fuzz .ci/run all long", "test/long fuzz"},
 		{".ci/run all long", "fuzz"},

@@ -17,7 +17,8 @@ import (
 	"github.com/queengate/queengate/deploy/rel/mutant"
 )
 
-const mutantsUsage = "[-only PATTERN] [-by tests|runs|all] [-seed N] [-list] [-v]    break the product on purpose, and see who notices"
+const mutantsUsage = "[-only PATTERN] [-by tests|runs|all] [-since COMMIT] [-seed N] [-list] [-v]" +
+	"    break the product on purpose, and see who notices"
 
 var mutantsCommand = command{name: "mutants", usage: mutantsUsage, run: mutants}
 
@@ -28,6 +29,7 @@ func mutants(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags.SetOutput(stderr)
 	only := flags.String("only", "", "those whose name matches")
 	by := flags.String("by", "all", "the checks to run: tests, runs or all")
+	since := flags.String("since", "", "run only the checks that have changed since this commit")
 	verbose := flags.Bool("v", false, "also print the test output of killed mutants")
 	seed := flags.Uint64("seed", 1, "of runs")
 	names := flags.Bool("list", false, "print the names and who must notice, and try nothing")
@@ -54,6 +56,16 @@ func mutants(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		fmt.Fprintln(stderr, "rel mutants:", err)
 		return exitUsage
+	}
+	if *since != "" {
+		changed, err := changesSince(ctx, root, *since)
+		if err != nil {
+			fmt.Fprintln(stderr, "rel mutants: invalid -since:", err)
+			return exitUsage
+		}
+		all := len(selected)
+		selected = changed.narrow(selected)
+		fmt.Fprintf(stdout, "%d of %d mutants have a check that changed since %s\n", len(selected), all, *since)
 	}
 	l := &mutant.Lab{Root: root, Work: work, Rel: reds(root, filepath.Join(work, "runs"), *seed)}
 	counts := map[mutant.Outcome]int{}
