@@ -372,7 +372,7 @@ bench: $(if $(call BENCH_RUNS,sdks),sdk-setup) $(if $(call BENCH_RUNS,apps)$(cal
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
 	go run ./test/bench $(ARGS)
 
-# $(call HEADLINE,NAME,FLAGS) writes the report bin/headline/NAME.md.
+# $(call HEADLINE,NAME,FLAGS) runs the benchmark, and writes its report to bin/headline.
 HEADLINE = $(MAKE) --no-print-directory bench ARGS="$2 -out bin/headline/$1.md $(ARGS)"
 bench/headline: ## the headline figures of the performance page, as reports in bin/headline
 	@scripts/need.sh java rabbitmq nginx

@@ -140,7 +140,7 @@ func TestReleaseCheckBelongsToOneCommit(t *testing.T) {
 		{"! FAIL=compat .ci/run release", steps + 1},
 		{passed, 2},
 		{passed, 1},
-		{"touch NOTES.md; ! .ci/run release", 0},
+		{"touch README.md; ! .ci/run release", 0},
 		{"git add .; git commit -m notes; " + passed, steps + 1},
 	} {
 		if got := ran(step.command); len(strings.Fields(got)) != step.want {
@@ -157,7 +157,7 @@ func TestSearchesOutlastUnrelatedCommits(t *testing.T) {
 	for _, step := range []struct{ command, want string }{
 		{"! FAIL=fuzz " + search, "fuzz,since rel-recovery,since"},
 		{search, "fuzz,since"},
-		{commit("NOTES.md") + search, ""},
+		{commit("README.md") + search, ""},
 		{commit("a_test.go") + search, "fuzz,since"},
 		{commit("a.go") + ".ci/run searches rel-recovery", "rel-recovery,since"},
 		{search, "fuzz,since"},
