@@ -49,7 +49,8 @@ func newSQLFinder(t *testing.T) *sqlFinder {
 	if err := filepath.WalkDir("../internal", func(_ string, _ os.DirEntry, err error) error { return err }); err != nil {
 		t.Fatal(err)
 	}
-	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-json=ImportPath,Dir,GoFiles,Export,DepOnly", "../internal/...")
+	const fields = "ImportPath,Dir,GoFiles,Export,DepOnly"
+	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-json="+fields, "../internal/...")
 	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
