@@ -43,7 +43,7 @@ func (w *world) kafka() group {
 		ratios: []ratio{
 			{"produce, Kafka / HTTP", "kafka-produce", "http-produce", 0.7, 0.7},
 			{"consume, Kafka / HTTP", "kafka-consume", "http-consume", 0.7, 0.7},
-			{"produce / Apache Kafka with fsync", "kafka-produce", "apache-produce-fsync", 0, 0},
+			{"produce / Apache Kafka with fsync", "kafka-produce", "apache-produce-fsync", 0, 1.5},
 			{"produce / Apache Kafka without fsync", "kafka-produce", "apache-produce", 0, 0},
 			{"consume / Apache Kafka", "kafka-consume", "apache-consume", 0, 0},
 		},
