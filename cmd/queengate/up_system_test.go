@@ -153,6 +153,7 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 			t.Fatal(err)
 		}
 		followQuickstart(t, string(readme), data)
+		followQuickstart(t, string(readme), data) // a reader may repeat it
 	})
 	t.Run("the cluster comes from the host or the credential", func(t *testing.T) {
 		for _, host := range []string{"demo.localhost", "localhost", "127.0.0.1"} {
