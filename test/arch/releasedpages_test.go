@@ -27,7 +27,7 @@ func TestReleasedPagesAndSectionsStillResolve(t *testing.T) {
 		}
 		for _, id := range fields[1:] {
 			if !resolves(t, file+"#"+id) {
-				t.Errorf("%s#%s was released, so %s must keep a heading with that id", page, id, file)
+				t.Errorf("%s#%s was released, so %s must keep a heading or an anchor with that id", page, id, file)
 			}
 		}
 	}

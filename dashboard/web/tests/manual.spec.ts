@@ -71,6 +71,13 @@ test('a link to a section of a moved page reaches that section', async ({ page }
   await expect(page.locator(':target')).toContainText('Shutdown');
 });
 
+test('a link to a section that is gone reaches the paragraph that replaces it', async ({ page }) => {
+  await page.goto('/docs/guides/kafka#batches-that-are-stored-in-parts');
+  const paragraph = page.locator('p:has(:target)');
+  await expect(paragraph).toHaveText(/^A batch is stored whole/);
+  await expect(paragraph).toBeInViewport();
+});
+
 test('a reader chooses a language and a theme, copies an example and searches', async ({ visitor, server }) => {
   const { page, main, sidebar, dialog } = visitor;
   const requested: string[] = [];
@@ -162,7 +169,7 @@ test.describe('on a phone without JavaScript', () => {
 });
 
 test('HTML in Markdown is text, and comments are dropped', () => {
-  const text = '<script>alert(1)</script> and <b>bold</b>';
+  const text = '<script>alert(1)</script>, <a id="a" onclick="alert(1)"></a> and <b>bold</b>';
   expect(plainText(markdown.lexer(`<!-- generated -->\n\n${text}`))).toBe(text);
-  expect(markdown.parse(text)).not.toMatch(/<script|<b>/);
+  expect(markdown.parse(text)).not.toMatch(/<script|<a |<b>/);
 });

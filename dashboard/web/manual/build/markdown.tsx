@@ -3,7 +3,7 @@ import type { MarkedToken, Token, Tokens } from 'marked';
 import { existsSync, readFileSync } from 'node:fs';
 import type { ComponentChildren } from 'preact';
 import { CodeBlock, groupLanguages, LanguageGroup, redefinesURL, WithAddress } from './code';
-import { docs, markdown, pageURL, plainText, resolve, type Sources } from './contents';
+import { anchorTag, docs, markdown, pageURL, plainText, resolve, type Sources } from './contents';
 import { Diagram } from './diagram';
 import { AnchoredHeading } from './layout';
 import { addAsset } from './output';
@@ -74,6 +74,10 @@ export function markdownPage(path: string, sources: Sources): Page {
             <WithAddress text={token.text} />
           </code>
         );
+      case 'html': {
+        const id = anchorTag.exec(token.raw)?.[1];
+        return id && <span id={id} />;
+      }
       case 'br':
       case 'hr':
         return <token.type />;
