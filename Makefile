@@ -383,7 +383,7 @@ bench/headline: ## the headline figures of the performance page, as reports in b
 	$(call HEADLINE,jobs,-group apps -only noop -reps 9 -time 2s)
 	$(call HEADLINE,peers,-group peers -hex -reps 5 -time 2s)
 	$(call HEADLINE,peers-separate,-group peers -only flow -separate -hex -reps 5 -time 2s)
-	$(call HEADLINE,pipeline,-group pipeline)
+	$(call HEADLINE,pipeline,-group pipeline -reps 3 -time 10s)
 	$(call HEADLINE,proxies,-group proxies -only push -reps 5 -time 5s)
 	$(call HEADLINE,handshakes,-group proxies -only handshake -reps 5 -time 2s)
 	$(call HEADLINE,kafka,-group kafka -reps 3 -time 2s)
