@@ -72,6 +72,9 @@ func (rec *recorder) recordGatewayRefusal(ex *exchange, e *wire.Error) {
 	if l := e.Limit; l != nil && beforeBody(l) {
 		ex.load.Demand.Request(&quota.Ask{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
 	}
+	if e.Limit != nil && e.Limit.Name == plans.LimitParked { // it may have been admitted first, to look for ready messages
+		ex.load.Demand.RefusedPoll(time.Now())
+	}
 	rec.recordRefusal(ex, e, e.Code.Status(), "gateway")
 }
 

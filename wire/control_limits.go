@@ -79,6 +79,30 @@ type PlanImpact struct {
 	LastAt        time.Time `json:"last_at,omitzero" doc:"When the last such request came."`
 }
 
+// LimitHistory is the recent demand on one limit of a cluster. Demand includes what the limit refused.
+type LimitHistory struct {
+	Limit       string           `json:"limit" doc:"Short name, as in modes and error bodies."`
+	Allowed     *float64         `json:"allowed" doc:"Today's rate, or number of parked polls. Null if unlimited or off."`
+	Burst       *float64         `json:"burst" doc:"Set for a rate that is limited."`
+	StepSeconds int64            `json:"step_seconds"`
+	Points      []LimitPoint     `json:"points" doc:"One for every step, oldest first, and at most 400. The last is still in progress."`
+	Suggested   *LimitSuggestion `json:"suggested" doc:"Null if today's values would refuse nothing in the window. Retries inflate it."`
+}
+
+// LimitPoint is one step of a LimitHistory.
+type LimitPoint struct {
+	At   time.Time `json:"at" doc:"Start of the step."`
+	Peak int64     `json:"peak" doc:"The busiest second."`
+	Mean float64   `json:"mean" doc:"Per second."`
+}
+
+// LimitSuggestion is a round value at which a limit would have refused nothing.
+type LimitSuggestion struct {
+	_     struct{} `nullable:"true"`
+	Rate  float64  `json:"rate" doc:"Per second. For parked, the number of polls."`
+	Burst *float64 `json:"burst" doc:"Null for parked."`
+}
+
 // LevelsAnswer answers POST /internal/v1/tenants/usage with "levels":true: what each tenant holds, by the name of the limit.
 // Ephemeral queues are reported only by the broker that owns them.
 type LevelsAnswer struct {

@@ -17,6 +17,12 @@ func limitRoutes() []route {
 			method: "GET", admin: "/clusters/{cluster}/effective", scope: scopeClusters, orScope: scopeUsage, console: "/limits", role: roleMember,
 			summary: "Get effective limits with live levels and refusal counts", apiKeys: true, keyManagers: true, handler: noBody(getEffective),
 		},
+		{
+			method: "GET", admin: "/clusters/{cluster}/limits/{limit}/history", scope: scopeClusters, orScope: scopeUsage,
+			console: "/limits/{limit}/history", role: roleMember, apiKeys: true, keyManagers: true, query: []string{"window"},
+			parameterDocs: map[string]string{"limit": "One of " + historyLimits + ".", "window": "1h (default) or 24h."},
+			summary:       "Get the recent demand on a limit, with a value that would have sufficed", handler: noBody(getLimitHistory),
+		},
 		{method: "GET", console: "/overview", role: roleMember, summary: "Get a summary of the cluster", handler: noBody(getOverview)},
 	}
 }
@@ -32,15 +38,24 @@ type usage struct {
 	blocks   []string // the quotas that are used up
 }
 
-func readUsage(c *call) (u usage, err error) {
-	book, gateway, now := c.api.opts.Book, c.api.opts.Gateway, time.Now()
+// enforcedCluster returns the request's cluster and its plan as this gateway enforces them.
+func enforcedCluster(c *call) (*plans.Cluster, *plans.Plan, error) {
 	c.catchUp() // another gateway may just have created or changed the cluster
-	snap := book.Snapshot()
-	if u.cluster = snap.ClusterByID(c.cluster); u.cluster == nil {
-		return u, wire.Errorf(wire.DatabaseUnavailable, "this gateway has not loaded the cluster yet")
+	snap := c.api.opts.Book.Snapshot()
+	cluster := snap.ClusterByID(c.cluster)
+	if cluster == nil {
+		return nil, nil, wire.Errorf(wire.DatabaseUnavailable, "this gateway has not loaded the cluster yet")
+	}
+	return cluster, snap.Plan(cluster.PlanCode), nil
+}
+
+func readUsage(c *call) (u usage, err error) {
+	gateway, now := c.api.opts.Gateway, time.Now()
+	if u.cluster, u.plan, err = enforcedCluster(c); err != nil {
+		return u, err
 	}
 	limits := &u.cluster.Limits
-	u.plan, u.month = snap.Plan(u.cluster.PlanCode), now.In(limits.Zone.Location()).Format("2006-01")
+	u.month = now.In(limits.Zone.Location()).Format("2006-01")
 
 	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
 	defer cancel()

@@ -125,6 +125,9 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	op := describe(schemas, login.Route{
 		Method: rt.method, Path: rt.path(console), Summary: rt.summary, Status: rt.status, Query: rt.query, In: rt.handler.in, Out: rt.handler.out,
 	})
+	for _, p := range op.Parameters {
+		p.Description = cmp.Or(rt.parameterDocs[p.Name], p.Description)
+	}
 	if ok := op.Responses["200"]; rt.text != "" {
 		content := map[string]*huma.MediaType{rt.text: {Schema: &huma.Schema{Type: huma.TypeString}}}
 		maps.Copy(content, ok.Content)

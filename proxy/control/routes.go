@@ -58,6 +58,8 @@ type route struct {
 	summary string
 	query   []string // the accepted query parameters
 	handler handler
+	// parameterDocs describes the parameters that mean something else here than on other routes.
+	parameterDocs map[string]string
 	// prepare does the slow part of a write, such as hashing, before the transaction takes the global write lock.
 	prepare func(*call) error
 	// callsCells marks a write whose handler waits for brokers or does bulk work. It runs without the write lock, which it would

@@ -193,6 +193,8 @@ func (x *matrix) create(placeholder, request string) string {
 		return email
 	case "{token}":
 		_, name, _ = strings.Cut(x.callers["owner"].want(200, "POST /api/console/payment-link", nil).text("url"), "token=")
+	case "{limit}":
+		return "msgs"
 	case "{invite}":
 		return op.want(201, cluster+"/invites", m{"email": email, "role": "viewer"}).text("id")
 	}

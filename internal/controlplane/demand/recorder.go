@@ -27,6 +27,7 @@ const (
 type Recorder struct {
 	pool       pg.Pool
 	previewing *fair.Places[uuid.UUID]
+	charting   *fair.Places[uuid.UUID]
 
 	mu     sync.Mutex
 	active []*Tracker
@@ -37,7 +38,8 @@ type Recorder struct {
 
 // NewRecorder returns a Recorder. Its owner calls FlushDue and Compact regularly.
 func NewRecorder(pool *pgxpool.Pool) *Recorder {
-	return &Recorder{pool: pg.Wrap(pool), previewing: fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil), flushing: semaphore.NewWeighted(1)}
+	oneAtATime := func() *fair.Places[uuid.UUID] { return fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil) }
+	return &Recorder{pool: pg.Wrap(pool), previewing: oneAtATime(), charting: oneAtATime(), flushing: semaphore.NewWeighted(1)}
 }
 
 // Track returns a new Tracker for a cluster, or nil if r is nil.
@@ -52,6 +54,19 @@ func (r *Recorder) activate(t *Tracker) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.active = append(r.active, t)
+}
+
+// buffered returns what the trackers of a cluster hold for the next save.
+func (r *Recorder) buffered(cluster uuid.UUID, now time.Time) (rows []row) {
+	r.mu.Lock()
+	active := r.active // its elements are never overwritten
+	r.mu.Unlock()
+	for _, t := range active {
+		if t.cluster == cluster {
+			rows = append(rows, t.peek(now.Unix())...)
+		}
+	}
+	return rows
 }
 
 // Flush saves everything recorded so far. After an error the next call tries again.

@@ -52,11 +52,23 @@ type rate struct {
 
 // rateOf returns false for a rate that refuses nothing.
 func rateOf(d *plans.Definition, l *plans.Limits) (rate, bool) {
-	perSecond, burst := d.Rate(l)
-	if perSecond == nil || l.Mode(d.Name) != plans.Enforce {
+	if l.Mode(d.Name) != plans.Enforce {
 		return rate{}, false
 	}
-	return rate{*perSecond, *burst, l.MaxDelay().Seconds(), d.Name == plans.LimitMessages && l.DeliveryPerSecond == nil}, true
+	return configuredRate(d, l)
+}
+
+// configuredRate is rateOf whatever the limit's mode.
+func configuredRate(d *plans.Definition, l *plans.Limits) (rate, bool) {
+	perSecond, burst := d.Rate(l)
+	if perSecond == nil {
+		return rate{}, false
+	}
+	return rate{*perSecond, *burst, l.MaxDelay().Seconds(), paysForDeliveries(d, l)}, true
+}
+
+func paysForDeliveries(d *plans.Definition, l *plans.Limits) bool {
+	return d.Name == plans.LimitMessages && l.DeliveryPerSecond == nil
 }
 
 // covers reports whether r admits everything that other does.

@@ -75,6 +75,16 @@ func (h *hourSum) reset(cluster uuid.UUID, hour int64) {
 	}
 }
 
+func (h *hourSum) add(r *row) error {
+	for id := range seriesCount {
+		h.used[id] = h.used[id] || len(r.columns[id]) > 0
+		if err := h.series[id].merge(r.columns[id]); err != nil {
+			return err
+		}
+	}
+	return h.sizes.merge(r.columns[sizesColumn], r.hour)
+}
+
 // each sums rows, which are ordered by cluster and hour, and calls done whenever h holds a complete hour.
 func (h *hourSum) each(rows pgx.Rows, done func()) error {
 	var r row
@@ -91,13 +101,7 @@ func (h *hourSum) each(rows pgx.Rows, done func()) error {
 			}
 			h.reset(r.cluster, r.hour)
 		}
-		for id := range seriesCount {
-			h.used[id] = h.used[id] || len(r.columns[id]) > 0
-			if err := h.series[id].merge(r.columns[id]); err != nil {
-				return err
-			}
-		}
-		return h.sizes.merge(r.columns[sizesColumn], r.hour)
+		return h.add(&r)
 	})
 	if err == nil && h.cluster != uuid.Nil {
 		done()

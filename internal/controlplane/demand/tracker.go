@@ -125,6 +125,18 @@ func (t *Tracker) Unpark(now time.Time) {
 	t.parked--
 }
 
+// RefusedPoll records a long poll that got no slot. It counts as waiting in that second.
+func (t *Tracker) RefusedPoll(now time.Time) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.extendParked(now.Unix())
+	t.holdUntil = 0
+	t.noteParked(now.Unix()).add(1, 1, 0)
+}
+
 // extendParked notes the waiting polls in every second up to unix, since other gateways may start polls in any of them.
 func (t *Tracker) extendParked(unix int64) {
 	for s := max(t.parkedTo, unix-hourSeconds); t.parked > 0 && s <= unix; s++ {
@@ -161,6 +173,20 @@ func (t *Tracker) take(unix int64, all bool) []row {
 	}
 	rows := t.held
 	t.held, t.holdUntil, t.heldPolls = nil, unix-unix%idleSaveSeconds+idleSaveSeconds, t.parked
+	return rows
+}
+
+// peek returns the rows that take would, and keeps them. The caller must not modify their columns.
+func (t *Tracker) peek(unix int64) []row {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.extendParked(unix)
+	rows := slices.Clone(t.held)
+	for _, b := range t.buffers {
+		r := row{cluster: t.cluster, hour: b.hour}
+		b.appendTo(&r)
+		rows = append(rows, r)
+	}
 	return rows
 }
 
