@@ -158,7 +158,7 @@ func (m planMember) under(p wire.Plan) *plans.Cluster {
 		Unbounded: plans.ParseUnbounded(*cmp.Or(m.Unbounded, &p.UnboundedRetention)), Basis: plans.ParseBasis(*cmp.Or(m.Basis, &p.MonthlyBasis)),
 	}
 	return &plans.Cluster{
-		ID: m.ID, BrokerTenant: m.BrokerTenant, Slug: m.Slug, Tenant: m.Tenant, Cell: m.Cell,
+		ID: m.ID, BrokerTenant: m.BrokerTenant, Slug: m.Slug, TenantID: m.TenantID, Tenant: m.Tenant, Cell: m.Cell,
 		Limits: plans.Merge(policies, values, modes), Features: p.Features,
 	}
 }
