@@ -30,7 +30,14 @@ func (w *world) preview() group {
 		defer up.Kill()
 		return errors.Join(f(up.Credentials), up.Stop(ctx))
 	}
+	filled := false
 	measure := func(ctx context.Context, _ time.Duration) (out sample, _ error) {
+		if !filled {
+			if err := with(ctx, func(c launch.Credentials) error { return fillDemand(ctx, c.PostgresDSN) }); err != nil {
+				return out, err
+			}
+			filled = true
+		}
 		err := with(ctx, func(c launch.Credentials) error {
 			cold, err := timePreview(ctx, c)
 			if err != nil {
@@ -47,10 +54,10 @@ func (w *world) preview() group {
 	}
 	return group{
 		name: "preview", alone: true,
-		prepare: func(ctx context.Context) error {
-			return with(ctx, func(c launch.Credentials) error { return fillDemand(ctx, c.PostgresDSN) })
+		cases: []kase{
+			{"plan-preview", fmt.Sprintf("%d clusters, active in every second of 24 hours, all affected", previewClusters), measure},
+			{"limit-history", fmt.Sprintf("one such cluster; the noise is %d constant readers of its history", historyReaders), w.limitHistory},
 		},
-		cases: []kase{{"plan-preview", fmt.Sprintf("%d clusters, active in every second of 24 hours, all affected", previewClusters), measure}},
 	}
 }
 
