@@ -30,6 +30,8 @@ type BrowseLane struct {
 	LogStart  int64
 	Cursors   []BrowseCursor
 	Life      Life // in which ID is the partition's
+
+	LastCreatedAt time.Time // of its newest message, even outside the window; zero if unknown
 }
 
 // BrowseCursor is how far a group is on a partition.
@@ -41,36 +43,62 @@ type BrowseCursor struct {
 	Ahead     int64     // of an unordered queue: so many messages after Committed were delivered; see Store.Spans
 }
 
-// laneColumns and laneCursors read a BrowseLane of aliases p and q. A reader without a cursor appears where it would start.
-// Index: log_consumers_pkey.
+// laneColumns and laneCursors read a BrowseLane of the aliases p and q, and need q's queueReaders. A reader without a cursor appears
+// where it would start. Index: log_consumers_pkey.
 const (
-	laneColumns = queueColumns + `, p.id, p.uid, p.name, p.log_start, p.last_offset, k.names, k.committed, k.ends, k.expires, k.ahead`
+	laneColumns = queueColumns + `, p.id, p.uid, p.name, p.log_start, p.last_offset, p.last_created_at,
+    k.names, k.committed, k.ends, k.expires, k.ahead`
 	laneCursors = `
 CROSS JOIN LATERAL (
+    WITH cursors AS MATERIALIZED (
+        SELECT k.consumer_group, k.committed, s.last_leased, s.leased_until,
+            CASE WHEN s.unordered THEN queen.last_delivered(k) - k.committed ELSE 0 END AS ahead
+        FROM queen.log_consumers k, queen.cursor_summary(k, p) s WHERE k.partition_id = p.id)
     SELECT array_agg(consumer_group) AS names, array_agg(committed) AS committed, array_agg(coalesce(last_leased, -1)) AS ends,
-        array_agg(CASE WHEN unordered THEN queen.last_delivered(k) - committed ELSE 0 END) AS ahead, array_agg(leased_until) AS expires
-    FROM (SELECT * FROM queen.reader_cursors(p.id) g, queen.cursor_summary(g.k, p) WHERE g.consumer_group IS NOT NULL ORDER BY g.consumer_group) g
+        array_agg(ahead) AS ahead, array_agg(leased_until) AS expires
+    FROM (
+        SELECT * FROM cursors
+        UNION ALL
+        SELECT r.consumer_group, min(r.committed), NULL, NULL, 0 FROM queen.reader_starts(rd.readers, p) r
+        WHERE r.consumer_group <> ALL (ARRAY(SELECT consumer_group FROM cursors)) GROUP BY 1
+        ORDER BY consumer_group) g
 ) k`
 )
 
+// newestPartitions selects the ids of the $8 partitions written last, among those that a BrowseFilter chooses. Pushes would have to
+// maintain an index on last_created_at, so it reads them all. In the inner order the newest tend to come first, and the sort then
+// rejects each of the others with one comparison.
+//
+// The inner LIMIT is none, but the planner cannot know that and so follows the index. Where one queue has most partitions, it
+// would otherwise scan the whole table for each queue.
+//
+// Indexes: queues (tenant_id, name), log_partitions_live_due, log_partitions (queue_id, name).
+const newestPartitions = `SELECT p.id FROM queen.queues q CROSS JOIN LATERAL (
+        (SELECT p.id, p.last_created_at FROM queen.log_partitions p WHERE p.queue_id = q.id AND $3::text IS NULL AND ` + inBrowsedWindow + `
+         ORDER BY p.oldest_live_at DESC LIMIT (SELECT NULL::bigint))
+        UNION ALL
+        (SELECT p.id, p.last_created_at FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = $3 AND ` + inBrowsedWindow + `
+         LIMIT 1)) p
+    WHERE q.tenant_id = $1 AND ($2::text IS NULL OR q.name = $2)
+      AND ($4::text IS NULL OR q.namespace = $4) AND ($5::text IS NULL OR q.task = $5)
+    ORDER BY p.last_created_at DESC, p.id DESC LIMIT $8`
+
+const inBrowsedWindow = `p.last_created_at >= $6 AND p.last_offset >= p.log_start AND p.oldest_live_at < $7`
+
 var (
 	// The partitions written last come first: the newest messages are among them. Offsets of the window are found by
-	// halving, so old ones cost no walk. Indexes: queues (tenant_id, name), log_partitions (queue_id, name).
+	// halving, so old ones cost no walk.
 	browseLanes = statement(`SELECT ` + laneColumns + `,
     CASE WHEN p.oldest_live_at < $6 THEN queen.offset_before(p.id, $6) + 1 ELSE p.log_start END,
     CASE WHEN p.last_created_at >= $7 THEN queen.offset_before(p.id, $7) ELSE p.last_offset END
-FROM (
-    SELECT p.* FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id
-    WHERE q.tenant_id = $1 AND ($2::text IS NULL OR q.name = $2) AND ($3::text IS NULL OR p.name = $3)
-      AND ($4::text IS NULL OR q.namespace = $4) AND ($5::text IS NULL OR q.task = $5)
-      AND p.last_offset >= p.log_start AND p.last_created_at >= $6 AND p.oldest_live_at < $7
-    ORDER BY p.last_created_at DESC, p.id DESC LIMIT $8
-) p
-JOIN queen.queues q ON q.id = p.queue_id AND q.tenant_id = $1` + laneCursors + `
+FROM (SELECT ARRAY(` + newestPartitions + `) AS ids OFFSET 0) newest
+CROSS JOIN LATERAL queen.partitions_by_queue(newest.ids) b
+CROSS JOIN LATERAL queen.queue_row(b.queue_id) q` + queueReaders + `
+CROSS JOIN LATERAL unnest(b.partitions) p` + laneCursors + `
 ORDER BY p.last_created_at DESC, p.id DESC`)
 
 	laneByUID = statement(`SELECT ` + laneColumns + `, p.log_start, p.last_offset
-FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id` + laneCursors + `
+FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id` + queueReaders + laneCursors + `
 WHERE p.uid = $2 AND q.tenant_id = $1`)
 
 	// Heads of segments, newest first; no blob is touched. Index: log_segments_pkey.
@@ -124,10 +152,12 @@ func scanLane(row pgx.Row) (*BrowseLane, error) {
 	var groups []string
 	var committed, ends, ahead []int64
 	var expires []*time.Time
-	if err := row.Scan(append(l.Queue.fields(), &l.ID, &l.UID, &l.Name, &l.LogStart, &last, &groups, &committed, &ends, &expires, &ahead,
-		&l.Low, &l.High)...); err != nil {
+	var lastCreated *time.Time
+	if err := row.Scan(append(l.Queue.fields(), &l.ID, &l.UID, &l.Name, &l.LogStart, &last, &lastCreated,
+		&groups, &committed, &ends, &expires, &ahead, &l.Low, &l.High)...); err != nil {
 		return nil, err
 	}
+	l.LastCreatedAt = orZero(lastCreated)
 	l.Low, l.High = max(l.Low, l.LogStart), min(l.High, last)
 	for i, g := range groups {
 		c := BrowseCursor{Group: g, Committed: committed[i], BatchEnd: ends[i], Ahead: ahead[i]}

@@ -2,6 +2,7 @@ package browse
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -42,14 +43,11 @@ func parsePosition(s string) (p position, err error) {
 }
 
 // before reports that p comes first.
-func (p position) before(q position) bool {
-	if !p.created.Equal(q.created) {
-		return p.created.After(q.created)
-	}
-	if c := bytes.Compare(p.partition[:], q.partition[:]); c != 0 {
-		return c > 0
-	}
-	return p.offset > q.offset
+func (p position) before(q position) bool { return p.compare(q) < 0 }
+
+// compare is negative if p comes first.
+func (p position) compare(q position) int {
+	return cmp.Or(q.created.Compare(p.created), bytes.Compare(q.partition[:], p.partition[:]), cmp.Compare(q.offset, p.offset))
 }
 
 func lastCut(s string) (head, tail string, ok bool) {

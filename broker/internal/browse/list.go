@@ -4,6 +4,8 @@ import (
 	"container/heap"
 	"context"
 	"fmt"
+	"slices"
+	"sort"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,11 +28,11 @@ const (
 	defaultWindow     = time.Hour // before now, when the query names no from
 	maxPartitions     = 1000      // partitions, those written last
 	maxHeaders        = 20_000    // segment headers
-	maxRefills        = 200       // queries for headers
+	maxRefills        = 200       // queries for further headers of one partition
 	maxOffsets        = 4_000_000 // whose job ranges are read
 	minOffsetsPerRead = 64        // of a partition's job ranges
 	maxOffsetsPerRead = 20_000    // each may have a range of its own, with an error text
-	partitionsPerRead = 64        // of job ranges
+	partitionsPerRead = 64        // of job ranges, and in the first read of headers
 	segmentsPerRead   = 64        // segments per read, or fewer:
 	bytesPerRead      = 4 << 20   // payload per read; a single segment may exceed it
 	minHeadersPerRead = 8         // headers per partition in the first read
@@ -123,6 +125,8 @@ type pager struct {
 	offsets  int64 // whose job ranges have been read
 
 	lanes   scanHeap
+	unread  []*partitionScan // whose headers are not needed yet, ordered by newest
+	started int              // partitions that have left unread
 	mode    browseMode
 	heads   int // read so far
 	refills int
@@ -167,25 +171,36 @@ func (pg *pager) run(ctx context.Context, f store.BrowseFilter) error {
 	if err := pg.narrow(ctx, found); err != nil {
 		return err
 	}
-	var fresh []*partitionScan
 	for _, l := range found {
 		if l.High >= l.Low {
-			fresh = append(fresh, &partitionScan{BrowseLane: l, next: l.High})
+			pg.unread = append(pg.unread, &partitionScan{BrowseLane: l, next: l.High})
 		}
 	}
-	for _, lane := range fresh {
-		lane.chunk = min(need, max(minHeadersPerRead, min(2*need, maxHeaders/2)/int64(len(fresh))))
+	for _, lane := range pg.unread {
+		lane.chunk = min(need, max(minHeadersPerRead, min(2*need, maxHeaders/2)/int64(len(pg.unread))))
 	}
-	if err := pg.refill(ctx, fresh); err != nil {
-		return err
-	}
-	for _, lane := range fresh {
-		if len(lane.heads) > 0 {
-			pg.lanes = append(pg.lanes, lane)
-		}
-	}
-	heap.Init(&pg.lanes)
+	slices.SortFunc(pg.unread, func(a, b *partitionScan) int { return a.newest().compare(b.newest()) })
 	return pg.merge(ctx)
+}
+
+// startPartitions reads the first headers of unread partitions, until none of the others can hold the next message. Each read takes
+// twice as many as all before it.
+func (pg *pager) startPartitions(ctx context.Context) error {
+	for len(pg.unread) > 0 && (len(pg.lanes) == 0 || pg.unread[0].newest().before(pg.lanes[0].first())) {
+		n := min(len(pg.unread), max(partitionsPerRead, 2*pg.started))
+		lanes := pg.unread[:n]
+		pg.unread, pg.started = pg.unread[n:], pg.started+n
+		if err := pg.refill(ctx, lanes); err != nil {
+			return err
+		}
+		for _, lane := range lanes {
+			if len(lane.heads) > 0 {
+				pg.lanes = append(pg.lanes, lane)
+			}
+		}
+		sort.Sort(pg.lanes) // a valid heap, in which readRanges finds exactly the next partitions at the top
+	}
+	return nil
 }
 
 // memory estimates the size of the page, whose rows hold each payload twice.
@@ -201,7 +216,13 @@ func (pg *pager) memory() int64 {
 
 // merge consumes headers in order until the page is full or a limit is reached.
 func (pg *pager) merge(ctx context.Context) error {
-	for len(pg.lanes) > 0 && len(pg.rows) < pg.limit {
+	for len(pg.rows) < pg.limit {
+		if err := pg.startPartitions(ctx); err != nil {
+			return err
+		}
+		if len(pg.lanes) == 0 {
+			return nil
+		}
 		lane := pg.lanes[0]
 		if pg.offsets >= maxOffsets {
 			pg.partial = true
@@ -215,6 +236,7 @@ func (pg *pager) merge(ctx context.Context) error {
 				pg.partial = true
 				return nil
 			}
+			pg.refills++
 			lane.chunk = min(2*lane.chunk, maxHeaders/4)
 			if err := pg.refill(ctx, []*partitionScan{lane}); err != nil {
 				return err
@@ -264,10 +286,6 @@ func (pg *pager) take(ctx context.Context, lane *partitionScan) error {
 
 // refill reads the partitions' next headers.
 func (pg *pager) refill(ctx context.Context, lanes []*partitionScan) error {
-	if len(lanes) == 0 {
-		return nil
-	}
-	pg.refills++
 	windows := make([]store.OffsetRange, len(lanes))
 	for i, l := range lanes {
 		windows[i] = store.OffsetRange{Partition: l.ID, Low: l.Low, High: l.next, Most: l.chunk}
@@ -405,7 +423,15 @@ func (l *partitionScan) first() position {
 	return position{l.heads[0].CreatedAt, l.UID, l.heads[0].End}
 }
 
-// Push is never called: the heap starts with all partitions.
+// newest is known without reading a header. No message of the partition comes before it.
+func (l *partitionScan) newest() position {
+	if l.LastCreatedAt.IsZero() {
+		return position{farFuture, l.UID, l.High}
+	}
+	return position{l.LastCreatedAt, l.UID, l.High}
+}
+
+// Push is never called: startPartitions rebuilds the heap.
 func (h *scanHeap) Push(any) { panic("browse: a lane is added") }
 
 func (h *scanHeap) Pop() any {

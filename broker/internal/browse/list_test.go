@@ -2,6 +2,8 @@ package browse
 
 import (
 	"context"
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -46,5 +48,80 @@ func TestAPageReadsOnlyTheStatesNearIt(t *testing.T) {
 	}
 	if len(pg.rows) != 200 || pg.rows[199].state.status != statusDead || db.read > 1000 {
 		t.Errorf("read %d dead letters for %d rows, want at most 1,000 for 200 dead ones", db.read, len(pg.rows))
+	}
+}
+
+// manyLogs is a store of partitions whose segments have one message each. It counts the partitions whose headers are read.
+type manyLogs struct {
+	Store
+	lanes []store.BrowseLane
+	times [][]time.Time // by partition and offset
+	all   []position    // in the order of a listing
+	read  int
+}
+
+// newManyLogs stamps the messages with a number of different seconds. The fewer there are, the more messages tie.
+func newManyLogs(r *rand.Rand, partitions, seconds int) *manyLogs {
+	l := &manyLogs{}
+	for id := range partitions {
+		times := make([]time.Time, 1+r.IntN(12))
+		for i := range times {
+			times[i] = time.Unix(int64(1+r.IntN(seconds)), 0)
+		}
+		slices.SortFunc(times, time.Time.Compare)
+		lane := store.BrowseLane{ID: int64(id), UID: uuid.UUID{byte(r.IntN(256)), byte(id), byte(id >> 8)}, High: int64(len(times) - 1)}
+		lane.LastCreatedAt = times[lane.High]
+		for offset, at := range times {
+			l.all = append(l.all, position{at, lane.UID, int64(offset)})
+		}
+		l.lanes, l.times = append(l.lanes, lane), append(l.times, times)
+	}
+	slices.SortFunc(l.all, position.compare)
+	return l
+}
+
+func (l *manyLogs) BrowseLanes(context.Context, uuid.UUID, store.BrowseFilter, int) (lanes []*store.BrowseLane, _ error) {
+	for _, lane := range l.lanes {
+		lanes = append(lanes, &lane)
+	}
+	return lanes, nil
+}
+
+func (l *manyLogs) SegmentHeads(_ context.Context, windows []store.OffsetRange) ([][]store.SegmentHead, error) {
+	heads := make([][]store.SegmentHead, len(windows))
+	for i, w := range windows {
+		for at := w.High; at >= w.Low && at > w.High-w.Most; at-- {
+			heads[i] = append(heads[i], store.SegmentHead{Base: at, End: at, CreatedAt: l.times[w.Partition][at]})
+		}
+	}
+	l.read += len(windows)
+	return heads, nil
+}
+
+func (*manyLogs) DeadOffsets(context.Context, uuid.UUID, []store.OffsetRange) ([][]store.DeadOffset, error) {
+	return nil, nil
+}
+
+func TestPagesOfManyPartitionsAreInOrderAndTheFirstReadsFew(t *testing.T) {
+	t.Parallel()
+	r := rand.New(rand.NewPCG(1, 2))
+	for _, seconds := range []int{1, 5, 1_000_000} {
+		db := newManyLogs(r, 300, seconds)
+		var listed []position
+		for after := (position{}); len(listed) < len(db.all); after = listed[len(listed)-1] {
+			pg := &pager{api: &API{DB: db}, after: after, limit: 50}
+			if err := pg.run(t.Context(), store.BrowseFilter{}); err != nil || len(pg.rows) == 0 {
+				t.Fatalf("%d seconds: no page after %d messages: %v", seconds, len(listed), err)
+			}
+			if len(listed) == 0 && db.read > 100 {
+				t.Errorf("%d seconds: the first page read the headers of %d partitions", seconds, db.read)
+			}
+			for _, row := range pg.rows {
+				listed = append(listed, position{row.head.CreatedAt, row.lane.UID, row.at})
+			}
+		}
+		if !slices.Equal(listed, db.all) {
+			t.Errorf("%d seconds: the pages skip or repeat messages, or are out of order", seconds)
+		}
 	}
 }
