@@ -26,14 +26,16 @@ var polledRoutes = []struct{ name, path string }{
 	{"group list", "/api/v1/consumer-groups"},
 }
 
-// partitions measures what the partitions of one queue cost while nobody writes to them.
+// partitions measures what the partitions of one queue cost while nobody writes to them, and to list their messages.
 func (w *world) partitions() group {
 	idleCPU := func(s sample) float64 { return s.figures[len(s.figures)-1].value }
 	return group{
-		name: "partitions", alone: true, once: []string{"partitions-10k", "partitions-1m"},
+		name: "partitions", alone: true, once: []string{"partitions-10k", "partitions-1m", "list-messages-10k", "list-messages-100k"},
 		cases: []kase{
 			{"partitions-10k", "one queue with 10,000 partitions, each with a pending message", w.onNewSystem(10_000)},
 			{"partitions-1m", "the same with 1,000,000 partitions", w.onNewSystem(1_000_000)},
+			{"list-messages-10k", "pages of 50 messages from 10,000 partitions with 10 segments each and a group", w.listMessages(10_000, 10)},
+			{"list-messages-100k", "the same from 100,000 partitions with one segment each", w.listMessages(100_000, 1)},
 		},
 		comparisons: []comparison{{
 			"idle CPU with 1,000,000 partitions / with 10,000",
