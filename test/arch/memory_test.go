@@ -96,6 +96,8 @@ var notPoisoned = map[string]string{
 	"proxy/internal/kafka.gzipReaders": "as proxy.gzipReaders",
 	"proxy/internal/kafka.lz4Readers":  "as proxy.gzipReaders",
 	"proxy/internal/kafka.zstdReaders": "as proxy.gzipReaders",
+
+	"internal/controlplane/demand.hourSums": "cleared in every build",
 }
 
 var (

@@ -253,7 +253,8 @@ func (x *matrix) checkRefused(t *testing.T, row accessRow) {
 	}
 	// The other tenant's admin, on their own cluster, finds none of our objects.
 	r := send(x.callers["other tenant's admin"].with(header(wire.HeaderActCluster, x.other)))
-	namesObject := strings.Contains(row.request, "{") || strings.Contains(row.body, "{user}")
+	request := strings.ReplaceAll(row.request, "{limit}", "") // every cluster has the same limits
+	namesObject := strings.Contains(request, "{") || strings.Contains(row.body, "{user}")
 	if namesObject && r.status != 404 || bytes.Contains(r.body, []byte(x.own)) {
 		t.Errorf("%s from another tenant's cluster: got %d %s", row.request, r.status, r.body)
 	}

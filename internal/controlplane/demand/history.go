@@ -84,7 +84,7 @@ func newRecording(q HistoryQuery, now time.Time) *recording {
 	}
 	for hour := rec.from / hourSeconds; hour <= rec.to/hourSeconds; hour++ {
 		h := hourSums.Get().(*hourSum)
-		h.reset(rec.cluster, hour)
+		h.hour = hour
 		rec.hours = append(rec.hours, h)
 	}
 	return rec
@@ -92,6 +92,7 @@ func newRecording(q HistoryQuery, now time.Time) *recording {
 
 func (rec *recording) release() {
 	for _, h := range rec.hours {
+		h.reset(uuid.Nil, 0)
 		hourSums.Put(h)
 	}
 }
