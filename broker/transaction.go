@@ -383,13 +383,17 @@ func (t *transactionCall) cancelledOffset() *int64 {
 	}
 }
 
-// ackedMessages counts the acks of a committed transaction, and the earlier messages that they have completed too.
-func (t *transactionCall) ackedMessages() (n int) {
-	for i := range t.verdict.Acks {
-		v := &t.verdict.Acks[i]
-		n += max(len(t.in.Acks[i].Items), int(v.Advanced-v.Conflated))
+// ackedMessages counts the acks of a committed transaction. SDKs send only the first and the last ack of an ordered batch, so those
+// two also count the messages between them, if this broker knows their offsets.
+func (t *transactionCall) ackedMessages() int {
+	if len(t.req.Acks) != 2 || len(t.in.Acks) != 1 || t.in.Acks[0].Unordered {
+		return len(t.req.Acks)
 	}
-	return n
+	first, last := t.in.Acks[0].Items[0].Offset, t.in.Acks[0].Items[1].Offset
+	if first < 0 || last <= first {
+		return len(t.req.Acks)
+	}
+	return int(last - first + 1)
 }
 
 func (t *transactionCall) pushVerdicts() map[*pushGroup]*store.PushVerdict {

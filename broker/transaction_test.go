@@ -116,14 +116,18 @@ func TestATransactionMovesAMessage(t *testing.T) {
 	}
 }
 
-func TestATransactionCountsTheMessagesThatItsAcksComplete(t *testing.T) {
+func TestATransactionCountsTheMessagesBetweenItsTwoAcks(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	for _, id := range []string{"a", "b", "c"} {
 		w.one("in", id)
 	}
 	got := w.pop("in?consumerGroup=g&subscriptionMode=all")
-	if r := w.transact([]string{got.LeaseID}, ackOp(got.Messages[2], "completed", "g")); !r.Success {
+	ack := func(i int) string {
+		return fmt.Sprintf(`{"type":"ack","transactionId":%q,"partitionId":%q,"leaseId":%q,"consumerGroup":"g"}`,
+			got.Messages[i].TransactionID, got.Messages[i].PartitionID, got.LeaseID)
+	}
+	if r := w.transact([]string{got.LeaseID}, ack(0), ack(2)); !r.Success {
 		t.Fatalf("%+v", r)
 	}
 	const want = "queen_process_ack_messages_total 3\n"

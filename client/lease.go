@@ -1,6 +1,9 @@
 package client
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A handler may settle its messages itself, usually in a transaction. The client therefore keeps a list of the partitions
 // that its consumers hold, and records there what Settle and Commit do to them.
@@ -136,11 +139,15 @@ func (p *leasedPartition) open(offset int64) bool {
 	return !p.ended && offset > p.completed
 }
 
-// surelyOpen is open, and no settlement with an unknown outcome may have completed the message.
-func (p *leasedPartition) surelyOpen(offset int64) bool {
+// unsettledFrom returns the delivery's messages from m on, or nil if m may be settled already.
+func (p *leasedPartition) unsettledFrom(m *Message) []Message {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
-	return !p.ended && !p.unconfirmed && offset > p.completed
+	at := slices.IndexFunc(p.d.messages, func(other Message) bool { return other.position() == m.position() })
+	if at < 0 || p.ended || p.unconfirmed || m.Offset <= p.completed {
+		return nil
+	}
+	return p.d.messages[at:]
 }
 
 // maybeReleased reports whether a refusal of the lease is expected, and so no error.

@@ -23,10 +23,10 @@ func (r *reply) decodePop() (got popResponse, err error) {
 	return got, err
 }
 
-// countMessages estimates how many messages a response has. A payload may have the same key, so the body's size limits the result.
+// countMessages estimates how many messages a response has. Payloads can inflate the count, so it has a limit.
 func countMessages(body []byte) int {
-	const minMessageBytes = 256
-	return min(bytes.Count(body, []byte(`ExpiresAt":`)), len(body)/minMessageBytes)
+	const defaultBatch = 200
+	return min(bytes.Count(body, []byte(`ExpiresAt":`)), defaultBatch) // of leaseExpiresAt; a rare first letter is found faster
 }
 
 func (r *reply) hasZeroFailures() bool {
@@ -35,7 +35,22 @@ func (r *reply) hasZeroFailures() bool {
 	return r.decode(&got) == nil && slices.ContainsFunc(got.Messages, func(m message) bool { return string(m.Failures) == "0" })
 }
 
-var errEmptyObject = errors.New("a list has an empty object")
+// These errors end a scan, and leave the response to encoding/json.
+var (
+	errEmptyObject = errors.New("a list has an empty object")
+	errNotAList    = errors.New("a member is not a list")
+	errExtraResult = errors.New("more results than the request has elements")
+	errCapitalKey  = errors.New("a key starts with a capital letter")
+)
+
+// skipKey ignores a member that a result does not have. Only encoding/json also reads keys such as "Status", which a stand-in for the
+// server may send in an application's tests.
+func skipKey(key []byte) error {
+	if len(key) > 0 && 'A' <= key[0] && key[0] <= 'Z' {
+		return errCapitalKey
+	}
+	return nil
+}
 
 func (p *popResponse) set(list string, i int, key, value []byte) error {
 	switch {
@@ -55,6 +70,8 @@ func (p *popResponse) set(list string, i int, key, value []byte) error {
 		return setBool(&p.Conflation, value)
 	case string(key) == "leases":
 		return setBool(&p.Leases, value)
+	case string(key) == "messages":
+		return errNotAList
 	}
 	return nil
 }

@@ -36,6 +36,7 @@ func TestAPopDecodesAsWithEncodingJSON(t *testing.T) {
 	bodies := []string{
 		`{"messages":[]}`, `{"messages":null}`, `{"messages":7}`, `{"messages":[{},{"id":"a"}]}`, `{"messages":[{"offset":"1"}]}`, `{"leases":1}`,
 		`{"tags":["a"],"messages":[{"offset":null}]}`, `{"messages":[{"data":"\ud800` + "\xff" + `"}]}`, `[]`, `{}{}`,
+		`{"result":[{"a":1}],"messages":"x"}`,
 		`{"messages":[{"data":` + strings.Repeat("[", 100) + strings.Repeat("]", 100) + `}]}`,
 	}
 	for n := range len(responseWithAllFields) + 1 {

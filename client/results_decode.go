@@ -2,7 +2,6 @@ package client
 
 import (
 	"encoding/json"
-	"errors"
 	"strconv"
 
 	"github.com/queengate/queengate/wire"
@@ -23,8 +22,6 @@ func (p *pushResponse) UnmarshalJSON(text []byte) error {
 	p.Offset = -1
 	return json.Unmarshal(text, (*plain)(p))
 }
-
-var errExtraResult = errors.New("more results than the request has elements")
 
 func (r *reply) decodePushResults(items []*item) ([]pushResponse, error) {
 	results := make([]pushResponse, 0, len(items))
@@ -68,6 +65,8 @@ func (p *pushResponse) set(key, value []byte, sent *item) (err error) {
 		return json.Unmarshal(value, &p.Outcome)
 	case "dedupUntil":
 		return json.Unmarshal(value, &p.DedupUntil)
+	default:
+		return skipKey(key)
 	}
 	return err
 }
@@ -109,7 +108,7 @@ func (r *AckResult) set(key, value []byte) error {
 	case "cancelledOffset":
 		return json.Unmarshal(value, &r.CancelledOffset)
 	}
-	return nil
+	return skipKey(key)
 }
 
 // transactionResponse is the body of a transaction's response.
@@ -174,7 +173,7 @@ func (t *transactionResponse) set(key, value []byte) error {
 	case "resultOrder":
 		return setText(&t.Order, value, "")
 	}
-	return nil
+	return skipKey(key)
 }
 
 func (r *OperationResult) set(key, value []byte, likely *OperationResult) error {
@@ -194,5 +193,5 @@ func (r *OperationResult) set(key, value []byte, likely *OperationResult) error 
 	case "noop":
 		return setBool(&r.Noop, value)
 	}
-	return nil
+	return skipKey(key)
 }

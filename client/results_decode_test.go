@@ -28,6 +28,7 @@ func TestResultsDecodeAsWithEncodingJSON(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	oddLists := []string{
 		`[]`, `null`, `{}`, `[{},{"error":"e"}]`, `[{"error":"e"},{}]`, `[{"error":1},{"error":1}]`, `[{"a":1},{"a":1},{"a":1}]`, `[1,2]`,
+		`[{"Status":"queued","Success":true,"Noop":true},{"Offset":3}]`,
 		`[{"offset":null,"success":null},{"offset":7,"cancelledOffset":7}]`, `[{"error":"\ud800"},{"error":"` + "\xff" + `"}]`,
 	}
 	for range 20 {

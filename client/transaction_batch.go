@@ -12,20 +12,25 @@ import (
 // completesBatch reports whether t's settlements are more than two completions of consecutive messages, which a consumer of this
 // client holds and has not settled yet. Only then are the results of the middle ones known.
 func (t *Transaction) completesBatch() bool {
-	if len(t.settled) <= 2 {
+	if len(t.settled) <= 2 || len(t.timers) > 0 { // the server warns of a delayed push that has the id of an ack
 		return false
 	}
 	first, last := t.settled[0].Message, t.settled[len(t.settled)-1].Message
 	held, ok := t.c.leased.Load(leaseKey{first.LeaseID, first.PartitionID})
-	if !ok || first.Unordered || !held.(*leasedPartition).surelyOpen(first.Offset) {
+	if !ok || first.Unordered {
+		return false
+	}
+	delivered := held.(*leasedPartition).unsettledFrom(first)
+	if len(delivered) < len(t.settled) {
 		return false
 	}
 	for i, s := range t.settled {
 		m, a := s.Message, &t.acks[i]
 		sameLease := m.LeaseID == first.LeaseID && m.PartitionID == first.PartitionID && m.Group == first.Group
+		isNext := m.position() == delivered[i].position() && m.TransactionID == delivered[i].TransactionID
 		// Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
 		repeatsLast := m != last && m.TransactionID == last.TransactionID
-		if !sameLease || m.Offset != first.Offset+int64(i) || a.Status != Completed || a.DelayMs != 0 || repeatsLast {
+		if !sameLease || !isNext || repeatsLast || a.Status != Completed || a.DelayMs != 0 {
 			return false
 		}
 	}

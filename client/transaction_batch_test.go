@@ -22,7 +22,7 @@ func TestAHandlersTransactionOmitsOnlyImpliedAcks(t *testing.T) {
 		"another order":      {func(l []Settlement) []Settlement { slices.Reverse(l); return l }, "54321"},
 		"a failure":          {func(l []Settlement) []Settlement { l[2].Status = Failed; return l }, "12345"},
 		"another lease":      {func(l []Settlement) []Settlement { l[2].Message.LeaseID = "other"; return l }, "12345"},
-		"the last id twice":  {func(l []Settlement) []Settlement { l[2].Message.TransactionID = "5"; return l }, "12545"},
+		"a changed id":       {func(l []Settlement) []Settlement { l[2].Message.TransactionID = "x"; return l }, "12x45"},
 		"an unordered queue": {func(l []Settlement) []Settlement { l[0].Message.Unordered = true; return l }, "12345"},
 	} {
 		t.Run(name, func(t *testing.T) {

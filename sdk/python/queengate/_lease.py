@@ -179,8 +179,8 @@ def split_leases(messages: list[dict[str, Any]], length: int = 0, warn_of_retry:
 
 
 def without_implied(acks: list[Ack]) -> list[Ack]:
-    """Returns only the last ack if all complete messages of one ordered lease, since that completes the earlier ones too."""
-    if len(acks) < 2:
+    """Keeps the first and the last ack of an ordered batch. The last completes all, and the first is named in a refusal."""
+    if len(acks) <= 2:
         return acks
     *earlier, last = acks
     lease, last_id = last.delivery.lease, last.delivery.fields["transactionId"]
@@ -190,7 +190,7 @@ def without_implied(acks: list[Ack]) -> list[Ack]:
         # Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
         return precedes and ack.status == "completed" and ack.delivery.fields["transactionId"] != last_id
 
-    return [last] if not lease.unordered and all(map(implied, earlier)) else acks
+    return [acks[0], last] if not lease.unordered and all(map(implied, earlier)) else acks
 
 
 @asynccontextmanager

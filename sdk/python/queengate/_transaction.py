@@ -185,7 +185,8 @@ class TransactionBuilder:
         writes = resources_of(self._pushes + self._timers) + self._kv_writes
         try:
             async with self._transport.in_order(writes, under_lease=bool(self._acks)), settling(self._acks) as all_acks:
-                acks = without_implied(all_acks)
+                # The server warns of a delayed push that has the id of an ack.
+                acks = all_acks if self._timers else without_implied(all_acks)
                 response = await self._transport.request(
                     "POST", "transaction", self._body(acks), repeatable=self._repeatable or bool(self._markers),
                     retry=lease_retry(self._transport, (ack.delivery.lease for ack in acks), commit=True),

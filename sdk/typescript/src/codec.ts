@@ -75,11 +75,17 @@ function isPlain(value: unknown, depth = 0): boolean {
   if (depth === MAX_PLAIN_DEPTH || 'toJSON' in value) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Array.prototype) {
-    for (const element of value as unknown[]) if (!isPlain(element, depth + 1)) return false;
+    const elements = value as unknown[];
+    for (let i = 0; i < elements.length; i++) if (!isPlain(elements[i], depth + 1)) return false;
     return true;
   }
   if (prototype !== Object.prototype) return false;
-  return Object.values(value).every((member) => member === undefined || isPlain(member, depth + 1));
+  for (const key of Object.keys(value)) {
+    const member = Object.getOwnPropertyDescriptor(value, key);
+    if (!member || !('value' in member)) return false; // a getter must run only once
+    if (member.value !== undefined && !isPlain(member.value, depth + 1)) return false;
+  }
+  return true;
 }
 
 /** A replacer makes `JSON.stringify` several times slower. */

@@ -157,7 +157,7 @@ export class Lease {
       if (first < this.completed) throw invalidArgument('the message is already acknowledged');
       const deferred = [...this.#deferred].map(([at, nack]) => this.#wireAck(at, nack));
       this.ending = last === this.messages.length - 1 || deferred.length > 0;
-      const acks = [...deferred, this.#wireAck(last)];
+      const acks = [...deferred, ...this.#batchAcks(first, last, transaction)];
       const result = await transaction.commit(this.transport, options, acks, this.#retry({ commit: true }));
       // An existing marker rolls the ack back as well.
       if (result.alreadyDone) await this.#send(last + 1, undefined, options);
@@ -224,6 +224,16 @@ export class Lease {
   #wireAck(index: number, nack?: Nack): wire.AckRequest {
     const { transactionId, partitionId, leaseId, consumerGroup } = this.messages[index] as wire.Message;
     return { transactionId, partitionId, leaseId, consumerGroup, status: 'completed', ...nack };
+  }
+
+  /** In an ordered batch, the last ack completes all messages and the first is named in a refusal. */
+  #batchAcks(first: number, last: number, transaction: Transaction): wire.AckRequest[] {
+    const acks = this.messages.slice(first, last + 1).map((_, i) => this.#wireAck(first + i));
+    // Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
+    const lastIsUnique = acks.findIndex((ack) => ack.transactionId === acks.at(-1)?.transactionId) === last - first;
+    // The server warns of a delayed push that has the id of an ack.
+    if (this.unordered || transaction.hasTimers || !lastIsUnique) return acks;
+    return acks.filter((_, i) => i === 0 || i === last - first);
   }
 
   /** Returns the unsent acks and deferred nacks of the first `count` messages. */

@@ -156,8 +156,10 @@ export class PoppedMessage<T = unknown> extends BaseMessage<T> {
 }
 
 /** Returns the lease of consecutive messages, and the indexes of the first and the last in it. */
-export function rangeOf<T>(messages: readonly PoppedMessage<T>[]): { lease: Lease; first: number; last: number } {
-  if (!messages[0]) throw invalidArgument('the list of messages is empty');
+export function rangeOf<T>(
+  messages: readonly PoppedMessage<T>[],
+): { lease: Lease; first: number; last: number } | undefined {
+  if (!messages[0]) return undefined;
   const { lease, index } = messages[0].delivery;
   if (messages.some(({ delivery }, i) => delivery.lease !== lease || delivery.index !== index + i)) {
     throw invalidArgument('the messages must be of one pop, in order and without gaps');

@@ -14,7 +14,7 @@ import { encodeItem, requireStored, storeInOrder } from './push.js';
 import type { SharedPushes } from './shared-pushes.js';
 import { seconds } from './time.js';
 import { Timers } from './timers.js';
-import type { BuildTransaction, TransactionResult } from './transaction.js';
+import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 import { resource } from './write-order.js';
@@ -113,20 +113,22 @@ export class Queue<T = unknown> {
   /** Acknowledges consecutive messages of one pop in one request. */
   async ack(messages: readonly PoppedMessage<T>[], options: CallOptions = {}): Promise<void> {
     checkOptions(options, 'signal');
-    if (!messages[0]) return;
-    const { lease, first, last } = rangeOf(messages);
-    await lease.ack(first, last, options);
+    const range = rangeOf(messages);
+    await range?.lease.ack(range.first, range.last, options);
   }
 
-  /** Like a message's `commit`, but the transaction acknowledges consecutive messages of one pop. */
+  /** Like a message's `commit`, but the transaction acknowledges consecutive messages of one pop, if any. */
   async commit(
     messages: readonly PoppedMessage<T>[],
     build: BuildTransaction,
     options: CallOptions = {},
   ): Promise<TransactionResult> {
     checkOptions(options, 'signal');
-    const { lease, first, last } = rangeOf(messages);
-    return lease.commit(first, last, build, options);
+    const range = rangeOf(messages);
+    if (range) return range.lease.commit(range.first, range.last, build, options);
+    const transaction = new Transaction(this.#transport.tracer());
+    await build(transaction);
+    return transaction.empty ? { alreadyDone: false } : transaction.commit(this.#transport, options);
   }
 
   /**

@@ -143,6 +143,16 @@ export class Transaction {
   }
 
   /** @internal */
+  get hasTimers(): boolean {
+    return this.#timers.length > 0;
+  }
+
+  /** @internal */
+  get empty(): boolean {
+    return this.#items.length + this.#kv.length + this.#timers.length === 0;
+  }
+
+  /** @internal */
   commit(
     transport: Transport,
     options: CallOptions,
@@ -171,7 +181,7 @@ export class Transaction {
     retry?: Retry,
   ): Promise<TransactionResult> {
     const operations = this.#items.length + acks.length;
-    if (operations + this.#kv.length + this.#timers.length === 0) throw invalidArgument('the transaction is empty');
+    if (this.empty && acks.length === 0) throw invalidArgument('the transaction is empty');
     const hasMarker = this.#kv.some(({ op }) => op === 'putIfAbsent');
     try {
       const { body, status, requestId, unsure } = await transport.send<wire.TransactionResult>({

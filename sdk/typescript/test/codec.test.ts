@@ -42,3 +42,9 @@ void it('refuses a cycle', () => {
   cycle.push(cycle, cycle);
   assert.throws(() => encode(cycle), /circular/);
 });
+
+void it('calls a getter once', () => {
+  let calls = 0;
+  const counter = Object.defineProperty({}, 'n', { enumerable: true, get: () => ++calls });
+  assert.equal(encode([counter]), '[{"n":1}]');
+});

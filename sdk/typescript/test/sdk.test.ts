@@ -60,7 +60,7 @@ await describe('the SDK', { concurrency: true }, () => {
         tx.once(queue.name, marker, { ttlMs: 600_000 });
         for (const { data } of batch) tx.push(output, data, { transactionId: data });
       });
-    await assert.rejects(handOn([]), invalid);
+    assert.deepEqual(await queue.commit([], () => undefined), { alreadyDone: false });
     await assert.rejects(handOn(messages.slice(1, 3)), invalid);
     await assert.rejects(handOn(messages.filter(({ data }) => data !== 'b')), invalid);
     assert.deepEqual(await handOn(messages.slice(0, 2), 'first'), { alreadyDone: false });
