@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Refusals lists the kept refusals of the last 24 hours, newest first. Filter: cluster.
+// Refusals lists the kept refusals of the last 24 hours, newest first. Filters: cluster, limit_name.
 func (c *Client) Refusals(ctx context.Context, f Filter) iter.Seq2[wire.Refusal, error] {
 	return list[wire.Refusal](ctx, c, "/refusals", f)
 }

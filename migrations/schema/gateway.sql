@@ -797,6 +797,7 @@ CREATE TABLE queengate.refusals (
 );
 CREATE INDEX refusals_at ON queengate.refusals USING btree (at);
 CREATE INDEX refusals_cluster_at ON queengate.refusals USING btree (cluster_id, at, request_id);
+CREATE INDEX refusals_limit_at ON queengate.refusals USING btree (split_part(split_part((detail)::text, '"limit":{"name":"'::text, 2), '"'::text, 1), cluster_id, at, request_id);
 
 CREATE TABLE queengate.restricted_owners (
     email_hash bytea NOT NULL,

@@ -62,14 +62,18 @@ func blame(message string, given wire.Limits) string {
 	return words[max(0, slices.IndexFunc(words, func(word string) bool { return given[word] != nil }))]
 }
 
-func checkModes(c *call, field string, modes wire.Modes) error {
-	var names []string
+// namedLimits returns the short names of the limits, as in modes and refusals.
+func namedLimits() (names []string) {
 	for _, d := range plans.Definitions() {
 		if d.Name != "" {
 			names = append(names, d.Name)
 		}
 	}
-	return checkEntries(c, field, "valid_modes", modes, "enforce, shadow or off, for one of "+strings.Join(names, ", "))
+	return names
+}
+
+func checkModes(c *call, field string, modes wire.Modes) error {
+	return checkEntries(c, field, "valid_modes", modes, "enforce, shadow or off, for one of "+strings.Join(namedLimits(), ", "))
 }
 
 func checkPlan(c *call, in wire.PlanPatch, old wire.Plan) error {

@@ -11,11 +11,11 @@ import (
 func refusalRoutes() []route {
 	return []route{
 		{
-			method: "GET", admin: "/refusals", scope: scopeClusters, orScope: scopeUsage, query: paged("cluster"),
+			method: "GET", admin: "/refusals", scope: scopeClusters, orScope: scopeUsage, query: paged("cluster", "limit_name"),
 			summary: "List the refusals of the last 24 hours, newest first", handler: noBody(listRefusals),
 		},
 		{
-			method: "GET", console: "/refusals", role: roleMember, query: paged(),
+			method: "GET", console: "/refusals", role: roleMember, query: paged("limit_name"),
 			summary: "List the cluster's refusals of the last 24 hours, newest first", handler: noBody(listRefusals),
 		},
 		{
@@ -37,9 +37,15 @@ func newAdvisor(c *call) *refusals.Advisor {
 	return c.api.refusals.NewAdvisor(c.api.opts.Login.SignUpPlans(), c.api.opts.SupportURL)
 }
 
+// refusedLimit is the name of the limit in a stored refusal. It must equal the expression of the index refusals_limit_at.
+const refusedLimit = `split_part(split_part(detail::text, '"limit":{"name":"', 2), '"', 1)`
+
 // listRefusals has only filters that an index serves, so a page costs the same during a flood of refusals.
 func listRefusals(c *call) (out wire.List[wire.Refusal], err error) {
-	l := listing{sql: "SELECT request_id, cluster_id, at, detail FROM queengate.refusals", key: "at, request_id", desc: true}
+	l := listing{
+		sql: "SELECT request_id, cluster_id, at, detail, " + refusedLimit + " AS limit_name FROM queengate.refusals",
+		key: "at, request_id", desc: true, choices: map[string][]string{"limit_name": namedLimits()},
+	}
 	l.where("at >= ?", refusals.Oldest(time.Now()))
 	if c.query.Has("cluster") {
 		if c.cluster, err = c.findCluster(c.query.Get("cluster")); err != nil {

@@ -35,6 +35,34 @@ func TestRecentRefusalsArePagedPerCluster(t *testing.T) {
 	op.want(404, "GET /refusals?cluster=none", nil)
 }
 
+func TestRecentRefusalsAreFilteredByLimit(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	refuse := func() (slug string, ids []string) {
+		slug, queues := op.newTenant()
+		op.want(200, "PATCH /clusters/"+slug, `{"overrides":{"max_batch_items":1}}`)
+		for range 2 {
+			ids = append(ids, queues.want(413, "POST /api/v1/push", items("q", "p", "t", 2)).text("request_id"))
+		}
+		queues.want(400, "POST /api/v1/push", `{"items":7}`)
+		return slug, ids
+	}
+	slug, ids := refuse()
+	_, otherIDs := refuse()
+	_, viewer := op.newMember(slug, "viewer")
+
+	const ofBatch = "/api/console/refusals?limit_name=batch"
+	page := viewer.get(ofBatch+"&limit=1").has(`{"items":[{"request_id":%q}]}`, ids[1])
+	viewer.get(ofBatch+"&after="+page.text("next")).has(`{"items":[{"request_id":%q}]}`, ids[0])
+	viewer.get("/api/console/refusals?limit_name=payload").has(`{"items":[]}`)
+	viewer.want(400, "GET /api/console/refusals?limit_name=max_batch_items", nil).has(`{"field":"limit_name"}`)
+	op.get("/refusals?limit_name=batch&cluster="+slug).has(`{"items":[{"request_id":%q},{"request_id":%q}]}`, ids[1], ids[0])
+	ofAll := op.get("/refusals?limit_name=batch&limit=1000").column("request_id")
+	if !slices.Contains(ofAll, ids[0]) || !slices.Contains(ofAll, otherIDs[0]) {
+		t.Errorf("got %v, want the refusals of both clusters", ofAll)
+	}
+}
+
 func TestClusterPreview(t *testing.T) {
 	t.Parallel()
 	op := shared(t).asOperator(t)
