@@ -14,6 +14,14 @@ type Activity struct {
 	ByStorage  []ClusterActivity `json:"by_storage" doc:"The ten that store the most."`
 	ByRefusals []ClusterActivity `json:"by_refusals" doc:"The ten with the most refused requests."`
 	Cells      []CellActivity    `json:"cells" doc:"All cells, ordered by slug."`
+	Points     []ActivityPoint   `json:"points" doc:"The requests of all clusters in each minute of the window, or each hour of 24h."`
+}
+
+// ActivityPoint counts the requests of one minute or hour. The last point of an Activity is still growing.
+type ActivityPoint struct {
+	At       time.Time `json:"at" doc:"Start of the minute or hour."`
+	Requests int64     `json:"requests" doc:"Served requests."`
+	Refusals int64     `json:"refusals" doc:"Refused requests."`
 }
 
 // Traffic holds the totals of a window.

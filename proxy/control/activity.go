@@ -27,15 +27,16 @@ func activityRoutes() []route {
 }
 
 // activityWindow is summed from the usage rows of one period, so that a cluster has at most 25 per key and operation.
+// Its points have a period of their own, because an hour's chart needs minutes.
 type activityWindow struct {
-	length, step time.Duration
-	period       string
+	length, step        time.Duration
+	period, pointPeriod string
 }
 
 var activityWindows = map[string]activityWindow{
-	"5m":  {5 * time.Minute, time.Minute, "minute"},
-	"1h":  {time.Hour, time.Hour, "hour"},
-	"24h": {24 * time.Hour, time.Hour, "hour"},
+	"5m":  {5 * time.Minute, time.Minute, "minute", "minute"},
+	"1h":  {time.Hour, time.Hour, "hour", "minute"},
+	"24h": {24 * time.Hour, time.Hour, "hour", "hour"},
 }
 
 const selectActivity = `WITH used AS MATERIALIZED (
@@ -50,6 +51,12 @@ const selectActivity = `WITH used AS MATERIALIZED (
 			ORDER BY requests + messages_stored + messages_delivered DESC, cluster LIMIT 10),
 		'by_storage', ARRAY(SELECT u FROM used u WHERE storage_bytes > 0 ORDER BY storage_bytes DESC, cluster LIMIT 10),
 		'by_refusals', ARRAY(SELECT u FROM used u WHERE refusals > 0 ORDER BY refusals DESC, cluster LIMIT 10),
+		'points', ARRAY(SELECT p FROM (
+			SELECT start AT TIME ZONE 'UTC' AS at, coalesce(requests, 0) AS requests, coalesce(refusals, 0) AS refusals
+			FROM generate_series($2, $3 - interval '1 minute', ('1 ' || $4)::interval) start
+			LEFT JOIN (SELECT start, sum(requests) AS requests, sum(refusals) AS refusals FROM queengate.usage_all
+				WHERE period = $4 AND start BETWEEN $2 AND $3 AND op <> 'storage' AND cluster_id IN (SELECT id FROM queengate.clusters)
+				GROUP BY 1) u USING (start)) p ORDER BY at),
 		'cells', ARRAY(SELECT r FROM (
 			SELECT c.slug AS cell, c.status, sum(requests) AS requests, sum(refusals) AS refusals, sum(messages_stored) AS messages_stored,
 				sum(messages_delivered) AS messages_delivered, sum(bytes_in) AS bytes_in, sum(bytes_out) AS bytes_out,
@@ -87,7 +94,8 @@ func (a *API) loadActivity(ctx context.Context, w activityWindow) (out wire.Acti
 	out.To = time.Now().UTC()
 	out.From = out.To.Add(-w.length).Truncate(w.step)
 	var text []byte
-	if err := pg.Wrap(a.opts.Pool).QueryRow(ctx, selectActivity, w.period, out.From, out.To.Add(time.Minute)).Scan(&text); err != nil {
+	row := pg.Wrap(a.opts.Pool).QueryRow(ctx, selectActivity, w.period, out.From, out.To.Add(time.Minute), w.pointPeriod)
+	if err := row.Scan(&text); err != nil {
 		return out, err
 	}
 	if err := json.Unmarshal(text, &out); err != nil {

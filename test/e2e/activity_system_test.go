@@ -45,6 +45,22 @@ func TestActivityRanksClustersAndShowsPausedCells(t *testing.T) {
 	if day := activity("24h"); len(day.ByTraffic) != 10 || day.ByTraffic[0].Cluster != "old-12" || day.Cells[0].Requests != 7802 {
 		t.Errorf("last day: got %+v, want the top ten, and all clusters in the cell's sum", day)
 	}
+	for window, step := range map[string]time.Duration{"5m": time.Minute, "1h": time.Minute, "24h": time.Hour} {
+		got := activity(window)
+		var requests, refusals int64
+		next := got.From
+		for _, p := range got.Points {
+			if !p.At.Equal(next) {
+				t.Fatalf("%s: got a point at %v, want one at %v", window, p.At, next)
+			}
+			requests += p.Requests
+			refusals += p.Refusals
+			next = next.Add(step)
+		}
+		if requests != got.Cells[0].Requests || refusals != 3 || !next.Equal(got.To.Truncate(step).Add(step)) {
+			t.Errorf("%s: the points end at %v with %d requests and %d refusals, unlike the totals of %+v", window, next, requests, refusals, got)
+		}
+	}
 	op.want(400, "GET /activity?window=7d", nil).has(`{"field":"window"}`)
 
 	op.want(201, "POST /cells", m{"slug": "unreachable", "base_url": op.proc.Credentials.OpsURL}) // not a broker
