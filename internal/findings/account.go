@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -15,7 +16,10 @@ const (
 
 // OfStatus returns the finding for a status other than active. name completes "The cluster is".
 func OfStatus(status, name, sentence, page string) Finding {
-	return Finding{ID: ID(Status, status), Kind: Status, Severity: Critical, Page: page, Status: status, Text: sentence, Ended: "The cluster is no longer " + name}
+	return Finding{
+		ID: ID(Status, status), Kind: Status, Severity: Critical, Page: page, Status: status, blocks: true,
+		Text: sentence, Ended: "The cluster is no longer " + name,
+	}
 }
 
 // OfDeletions returns the findings for the scheduled deletions of a cluster and of its tenant. Each time may be nil.
@@ -49,24 +53,24 @@ var quotas = map[string]struct{ full, free string }{
 	"month":   {"the monthly quota is used up", "The monthly quota no longer refuses pushes"},
 }
 
-// remedies say what to do about the limits that finished work fills.
-var remedies = map[string]string{
-	"storage":    "; set a retention to delete completed messages",
-	"partitions": "; set a retention, since empty partitions do not count",
-}
-
-// OfLimit compares the usage of a limit with its amount.
-func OfLimit(name, label string, used, amount int64, enforced bool) (all []Finding) {
+// OfLimit compares the usage of a limit with its amount. advice is the sentence that the limit's refusals give.
+func OfLimit(name, label, advice string, used, amount int64, enforced bool) (all []Finding) {
+	var remedy string
+	if name == "storage" || name == "partitions" { // finished work fills these, so the remedy is not obvious
+		remedy = "; " + strings.ToLower(advice[:1]) + strings.TrimSuffix(advice[1:], ".")
+	}
+	page := Page("limits", "limit", name)
 	if quota, ok := quotas[name]; ok && enforced && used >= amount {
 		all = append(all, Finding{
-			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: "limits", Text: "Pushes are refused: " + quota.full, Ended: quota.free,
+			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: page, limit: name, blocks: true,
+			Text: "Pushes are refused: " + quota.full + remedy, Ended: quota.free,
 		})
 	}
 	if amount > 0 && used*100 >= amount*stillFull {
 		percent := used * 100 / amount
 		all = append(all, Finding{
-			ID: ID(Limit, name), Kind: Limit, Severity: Warning, Page: "limits", Size: percent, Fading: percent < nearlyFull,
-			Text: fmt.Sprintf("%s limit: %d%% used%s", label, percent, remedies[name]), Ended: label + " limit: no longer nearly used up",
+			ID: ID(Limit, name), Kind: Limit, Severity: Warning, Page: page, limit: name, Size: percent, Fading: percent < nearlyFull,
+			Text: fmt.Sprintf("%s limit: %d%% used%s", label, percent, remedy), Ended: label + " limit: no longer nearly used up",
 		})
 	}
 	return all
@@ -79,7 +83,8 @@ func OfRefusals(limit, label string, count int64, incomplete bool, last time.Tim
 		requests = "at least " + requests
 	}
 	return Finding{
-		ID: ID(Refusals, limit), Kind: Refusals, Severity: Critical, Page: "limits", Size: count, LastSeen: last,
+		ID: ID(Refusals, limit), Kind: Refusals, Severity: Critical, Page: Page("limits", "limit", limit), limit: limit,
+		Size: count, LastSeen: last,
 		Text: fmt.Sprintf("%s limit: %s refused", label, requests), Ended: label + " limit: no request refused for five minutes",
 	}
 }

@@ -44,6 +44,9 @@ type Finding struct {
 	LastSeen time.Time `json:"-"`
 	// Fading marks a figure just below its threshold. It keeps a reported finding open, and is otherwise ignored.
 	Fading bool `json:"-"`
+
+	limit  string // the name of the limit that it is about
+	blocks bool   // the cluster refuses all pushes
 }
 
 // ID identifies a finding within its cluster by its kind and the names that it is about.
@@ -75,7 +78,7 @@ func Link(page, cluster string) string {
 
 // Attention is the card "Needs attention".
 type Attention struct {
-	Items    []AttentionItem `json:"items" doc:"Critical ones first. After three of a kind, one item counts the rest."`
+	Items    []AttentionItem `json:"items" doc:"Worst first, and one per limit. After three of a kind, one item counts the rest."`
 	Complete bool            `json:"complete" doc:"False if a part of the cluster could not be checked, so that findings may be missing."`
 }
 
@@ -94,6 +97,7 @@ const shownPerKind = 3
 // Summarize turns a cluster's findings, each kind's worst first, into the card.
 func Summarize(all []Finding, cluster string, complete bool) Attention {
 	card := Attention{Items: []AttentionItem{}, Complete: complete}
+	all = onePerLimit(blockingFirst(all))
 	total, seen := map[string]int64{}, map[string]int64{}
 	for _, f := range all {
 		total[f.Kind]++
@@ -101,7 +105,6 @@ func Summarize(all []Finding, cluster string, complete bool) Attention {
 	for _, f := range all {
 		seen[f.Kind]++
 		switch kind := Kinds[f.Kind]; {
-		case f.Fading:
 		case kind.rest == "" || seen[f.Kind] <= shownPerKind:
 			card.Items = append(card.Items, AttentionItem{f.Kind, f.Severity, f.Text, clip(f.Error, maxErrorLength), Link(f.Page, cluster), Guide(f.Kind)})
 		case seen[f.Kind] == shownPerKind+1:
@@ -111,4 +114,35 @@ func Summarize(all []Finding, cluster string, complete bool) Attention {
 	}
 	slices.SortStableFunc(card.Items, func(a, b AttentionItem) int { return cmp.Compare(a.Severity, b.Severity) }) // critical < warning
 	return card
+}
+
+// blockingFirst returns the findings that are not fading. Those that block the cluster come first, and nearly full limits last,
+// the fullest first. The others keep their order.
+func blockingFirst(all []Finding) []Finding {
+	var blocking, others, filling []Finding
+	for _, f := range all {
+		switch {
+		case f.Fading:
+		case f.blocks:
+			blocking = append(blocking, f)
+		case f.Kind == Limit:
+			filling = append(filling, f)
+		default:
+			others = append(others, f)
+		}
+	}
+	slices.SortStableFunc(filling, func(a, b Finding) int { return cmp.Compare(b.Size, a.Size) })
+	return slices.Concat(blocking, others, filling)
+}
+
+// onePerLimit keeps only the first finding about each limit.
+func onePerLimit(all []Finding) (kept []Finding) {
+	seen := map[string]bool{}
+	for _, f := range all {
+		if f.limit == "" || !seen[f.limit] {
+			kept = append(kept, f)
+		}
+		seen[f.limit] = true
+	}
+	return kept
 }

@@ -105,6 +105,30 @@ func TestCardShowsTheWorstThreeOfAKind(t *testing.T) {
 	}
 }
 
+func TestCardShowsOneLinePerLimitAndABlockedClusterFirst(t *testing.T) {
+	t.Parallel()
+	var all []Finding
+	for i, name := range []string{"msgs", "storage", "queues", "req", "payload", "batch"} {
+		all = append(all, OfRefusals(name, name, int64(9-i), false, time.Now()))
+	}
+	for name, used := range map[string]int64{"storage": 100, "queues": 100, "fading": 77, "a": 81, "b": 82, "c": 83, "d": 84} {
+		all = append(all, OfLimit(name, name, "Delete messages.", used, 100, true)...)
+	}
+	want := []string{
+		"critical: Pushes are refused: the storage quota is full; delete messages -> limits?limit=storage",
+		"critical: msgs limit: 9 requests refused -> limits?limit=msgs",
+		"critical: queues limit: 7 requests refused -> limits?limit=queues",
+		"critical: req limit: 6 requests refused -> limits?limit=req",
+		"warning: 2 more exceeded limits -> limits",
+		"warning: d limit: 84% used -> limits?limit=d",
+		"warning: c limit: 83% used -> limits?limit=c",
+		"warning: 2 more nearly full limits -> limits",
+	}
+	if diff := cmp.Diff(want, lines(Summarize(all, "", true))); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
 func TestNamesCannotHideOrAddLines(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]string{

@@ -24,8 +24,8 @@ const (
 type Kind struct {
 	// guide is the page of the manual that helps, or "" if only the operator can.
 	guide string
-	// "Needs attention" shows three findings of a kind, and counts the rest with the noun rest and a link to restPage. Without
-	// that noun it shows all.
+	// "Needs attention" shows three findings of a kind, and counts the rest with the noun rest and a link to restPage. A kind
+	// without that noun has only one finding.
 	rest, restPage string
 
 	// Account selects the mail topic "account" instead of "problems". Such findings are never held open.
@@ -58,14 +58,14 @@ var Kinds = map[string]Kind{
 	DeadLetters: {guide: "/docs/guides/dead-letters", rest: "affected queue", restPage: "dead-letters", Tally: true, EndedBy: deadLetterRemovals},
 	Expired:     {guide: "/docs/guides/retention", rest: "affected queue", restPage: "queues", Tally: true, Past: true, CoveredBy: "messages.expired"},
 	Schedule:    {guide: "/docs/guides/schedules", rest: "failing schedule", restPage: "schedules", EndedBy: scheduleRemovals},
-	Limit:       {guide: "/docs/guides/handle-limits", WarnedBy: "quota.threshold_reached"},
-	Refusals:    {guide: "/docs/guides/handle-limits#find-out-why-a-request-was-refused"},
+	Limit:       {guide: "/docs/guides/handle-limits", rest: "nearly full limit", restPage: "limits", WarnedBy: "quota.threshold_reached"},
+	Refusals:    {guide: "/docs/guides/handle-limits#find-out-why-a-request-was-refused", rest: "exceeded limit", restPage: "limits"},
 	ExpiringKey: {guide: "/docs/guides/authentication", rest: "expiring key", restPage: "keys", WarnedBy: "key.expiring"},
 	Webhook:     {guide: "/docs/guides/webhooks", rest: "disabled webhook", restPage: "webhooks"},
 	Status:      {Account: true, CoveredBy: "cluster.status_changed"},
 	Deletion:    {guide: "/docs/guides/organization", Account: true, CoveredBy: "cluster.status_changed"},
 	Closed:      {guide: "/docs/guides/organization", Account: true, CoveredBy: "cluster.status_changed"},
-	Maintenance: {TenantOnly: true},
+	Maintenance: {rest: "paused operation", restPage: "queues", TenantOnly: true},
 }
 
 // Topic returns the kind's mail topic.

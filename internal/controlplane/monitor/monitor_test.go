@@ -138,7 +138,7 @@ func TestFindingsOfTheControlDatabase(t *testing.T) {
 	const suspended = "The cluster is suspended, so its requests are refused (Invoice 7 is unpaid); for help, see https://help.example"
 	const full, used, skipped, key = "Pushes are refused: the monthly quota is used up", "Monthly messages limit: 100% used",
 		"The schedule skipped skipped its last tick", "The API key soon (soon0000) expires"
-	wantRows(t, shown, suspended, full, "Message rate limit: 2 requests refused", skipped, used, key)
+	wantRows(t, shown, suspended, full, "Message rate limit: 2 requests refused", skipped, key)
 	findingsOnly.want("split_part(data->>'summary', ' on ', 1)", suspended, full, used, skipped, key) // the refusals did not go on
 	all.want("type, data->>'kind', data->>'reason'", "cluster.status_changed Invoice 7 is unpaid.", "key.expiring", "key.expiring", "finding.opened limit", "finding.opened failing_schedule")
 
@@ -149,7 +149,7 @@ func TestFindingsOfTheControlDatabase(t *testing.T) {
 	all.want(summaries, "finding.opened Message rate limit: 2 requests refused", "finding.resolved The API key soon (soon0000) was rotated or revoked")
 
 	c.down = true
-	if card, err = w.Attention(ctx, c.book.Snapshot().ClusterByID(c.acme)); err != nil || card.Complete || len(card.Items) != 5 {
+	if card, err = w.Attention(ctx, c.book.Snapshot().ClusterByID(c.acme)); err != nil || card.Complete || len(card.Items) != 4 {
 		t.Errorf("without the cell, want an incomplete list; got %+v, %v", card, err)
 	}
 }

@@ -78,7 +78,8 @@ func TestFullStorageIsReportedBesideItsQuotaEvents(t *testing.T) {
 	w.pass(1, m)
 	h.take("data->>'quota', data->>'percent'", "storage 80", "storage 90", "storage 100")
 	w.pass(3, m)
-	h.take(summaries, "finding.opened Pushes are refused: the storage quota is full")
+	h.take(summaries, "finding.opened Pushes are refused: the storage quota is full; "+
+		"set or shorten the completed retention, or delete messages, dead letters or unused consumer groups")
 	for _, w.storage = range []int64{0, 80} {
 		w.pass(1, m)
 	}
