@@ -18,7 +18,7 @@ type Definition struct {
 	About   string       `json:"about"`            // what is counted
 	Unset   string       `json:"unset,omitzero"`   // what an absent value means, if not unlimited
 	Feature wire.Feature `json:"feature,omitzero"` // the plan feature that it limits
-	Advice  string       `json:"-"`                // what a tenant can do when the limit refuses a request
+	Advice  string       `json:"advice,omitzero"`  // what a tenant can do when the limit refuses a request
 
 	rate   func(*Limits) (perSecond, burst **float64)
 	amount func(*Limits) **int64

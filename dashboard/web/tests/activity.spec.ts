@@ -26,7 +26,12 @@ test('the operator finds a throttled tenant and previews a larger plan', async (
     addEventListener('keydown', count('keys'), true);
   });
   await ui.enter('Operator');
-  await expect(ui.main).toContainText(`${tenant.slug} is throttled. Message rate limit: 30 requests refused`);
+  await expect(ui.main).toContainText(
+    `${tenant.slug} is throttled: 30 requests refused. Main cause: Message rate limit`,
+  );
+  await expect(
+    ui.main.getByRole('img', { name: /^Requests per minute. [\d,]+ served and [1-9][\d,]+ refused/ }),
+  ).toBeVisible();
   await ui.click('Change plan', ui.row(new RegExp(`^${tenant.slug}Tenant.*starter`)));
   const save = ui.dialog.getByRole('button', { name: 'Change plan' });
   await expect(save).toBeDisabled();
@@ -47,12 +52,13 @@ test('the operator finds a throttled tenant and previews a larger plan', async (
 
   await ui.follow('Message rate limit', ui.row(new RegExp(`^${tenant.slug}Tenant`)));
   await expect(ui.row('POST /api/v1/push')).toHaveCount(30);
+  await expect(ui.field('Refused by')).toHaveValue('msgs');
   await ui.follow('Message rate limit');
   await expect(ui.main).toContainText('An operator can raise max_msgs_per_sec');
 
   await ui.open('admin/clusters/detail', { id: tenant.slug, tab: 'overrides' });
   await ui.submit('Review changes', { 'Message rate': '5000' });
-  await expect(ui.dialog).toContainText('its burst only 100, so a larger batch gets 413');
+  await expect(ui.dialog).toContainText('its burst only 100, so a larger batch gets 413. Raise Message burst too');
 });
 
 test('paused deliveries are shown to the operator and the tenant', async ({ operator, ui, server }) => {

@@ -50,16 +50,15 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
     expect(Array.from({ length: 4 }, push)).toEqual([201, 201, 429, 429]);
     await admin.go('Overview');
     await admin.follow('Message rate limit: 2 requests refused');
-    await expect(admin.row(/^Message rate(?! limit)/)).toContainText(/3 of a burst of 3.*Last refused/);
-    await expect(admin.main.locator('.notice')).toHaveCount(0);
+    await expect(admin.limit('Message rate')).toContainText(/Burst 3Peak \d\/s 2Last refused/);
+    await expect(admin.main.locator('.notice')).toHaveText([/^Message rate limit: .* push more slowly/]);
   });
 
   await test.step('the operator raises the limit, and pushes pass', async () => {
     await operator.follow('acme');
-    await operator.follow('Overrides and shadow mode');
-    await operator.submit('Review changes', { 'Message rate': '1000', 'Message burst': '2000' });
+    await operator.submit('Preview change', { 'Message rate': '1000', 'Message burst': '2000' });
     await operator.save('Save overrides');
-    await expect(admin.row(/^Message rate(?! limit)/)).toContainText('1,000/s Override');
+    await expect(admin.limit('Message rate')).toContainText('1,000/s Override');
     expect(Array.from({ length: 5 }, push)).toEqual(Array(5).fill(201));
   });
 });

@@ -31,7 +31,7 @@ test('merged and hidden pages keep their addresses and their names in the search
   const { page } = ui;
   await page.setViewportSize({ width: 1366, height: 500 });
   for (const [path, name, heading, entry] of [
-    ['usage', 'Usage', 'Usage', 'Plan and usage'],
+    ['usage', 'Usage', 'Plan and usage', 'Plan and usage'],
     ['limits', 'Limits', 'Plan: no-limits', 'Plan and usage'],
     ['refusals', 'Refusals', 'Recent refusals', 'Plan and usage'],
     ['schedules', 'Schedules', 'Schedules', 'Schedules and timers'],

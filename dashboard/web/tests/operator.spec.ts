@@ -43,8 +43,8 @@ test('shadow mode, plan and status of a cluster @long', async ({ operator: ui, t
   await ui.save('Save overrides');
   await expect(ui.main).toContainText('2 overrides');
   await tenant.push('orders', 2);
-  await ui.follow('Live levels');
-  await expect(ui.row('Batch size Shadow').getByRole('cell').last()).toHaveText('1');
+  await ui.follow('Limits');
+  await expect(ui.limit('Batch size')).toContainText(/Shadow.*1 passed in shadow mode/);
   await ui.follow('Overrides and shadow mode');
   await ui.submit('Review changes', { 'Batch size': '', 'Batch size mode': [''] });
   await ui.save('Save overrides');
@@ -132,9 +132,9 @@ test('feature limits and pause switches @long', async ({ operator: ui, server, t
   await ui.submit('Review changes', { kv: true, 'KV write rate': '50', 'KV size': '2MiB' });
   await ui.save('Save plan');
   await ui.open('limits', { cluster: tenant.slug });
-  await expect(ui.row('KV write rate')).toContainText('0 of a burst of 100');
-  await expect(ui.row('KV size')).toContainText('2 MiB');
-  await expect(ui.field('Limits').locator('tbody tr')).toHaveCount(2);
+  await expect(ui.limit('KV write rate')).toContainText('50/s Burst 100No demand');
+  await expect(ui.limit('KV size')).toContainText('2 MiB');
+  await expect(ui.field('Limits').getByRole('listitem')).toHaveCount(2);
   await expect(ui.main).toContainText(/Unlimited:.*Pending timers.*Not in the plan: Streams/);
 
   await ui.open('admin/cells/detail', { id: 'local' });

@@ -47,7 +47,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     'Schedules and timers': ['No pending timers'],
     'Key-value store': ['carts', ['carts', markup]],
     'Ephemeral queues': [markup, [markup, 'Backlog']],
-    'Plan and usage': ['Unlimited: Request rate', ['Table', 'Peak storage']],
+    'Plan and usage': ['Unlimited: Request rate', ['Message rate', 'The peak was'], ['Table', 'Peak storage']],
     'API keys': [markup],
     People: [markup],
     Notifications: ['Problems in my clusters'],

@@ -267,7 +267,7 @@ test('the storage warning shows what holds the bytes, and offers retention', asy
   await tenant.consume('orders', 'billing', 3);
   await server.admin('PATCH', `/clusters/${tenant.slug}`, { overrides: { max_retained_bytes: 50 } });
   await ui.open('limits');
-  await expect(ui.row('storage')).toContainText('(88%)Set a retention');
+  await expect(ui.limit('Storage')).toContainText('(88%) Set or shorten the completed retention');
   await expect(ui.row('billing')).toContainText('11 B');
   await expect
     .poll(() => tenant.api('GET', '/resources/queues/orders/retention-preview?retentionEnabled=true'))

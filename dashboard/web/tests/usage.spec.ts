@@ -8,7 +8,7 @@ test('see usage against the allowance, split it and export it', async ({ ui, ten
   await tenant.consume('orders', 'billing', 3);
   await ui.open('usage');
   await expect(ui.main).toContainText('70 messages this month');
-  await expect(ui.row('Monthly messages').locator('[data-label=Allowed]')).toHaveText('1,000');
+  await expect(ui.limit('Monthly messages').locator('[data-label=Allowed]')).toHaveText('1,000');
   await ui.follow('Months');
   await expect(ui.main.getByRole('img', { name: 'Latest: Stored 70, Delivered 3' })).toBeVisible();
   await ui.follow('Requests');
@@ -21,4 +21,15 @@ test('see usage against the allowance, split it and export it', async ({ ui, ten
   const download = ui.page.waitForEvent('download');
   await ui.click('Export CSV');
   expect(readFileSync(await (await download).path(), 'utf8')).toContain(`${tenant.slug},,,push,1,0,70,`);
+});
+
+test('the usage report keeps a period on one line', async ({ operator: ui, tenant }) => {
+  await tenant.push('orders');
+  await ui.page.setViewportSize({ width: 1000, height: 700 });
+  await ui.open('admin/usage', { group: 'minute', tenant: tenant.slug });
+  const period = ui
+    .row(tenant.slug)
+    .first()
+    .getByText(/^\d{4}-\d\d-\d\d \d\d:\d\d$/);
+  expect(await period.evaluate((text) => text.getClientRects().length)).toBe(1);
 });

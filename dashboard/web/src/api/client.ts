@@ -2,6 +2,7 @@
 import { route } from '../lib/router';
 import type { Me } from './accounts';
 import { ApiError, etagOf, send, type Options } from './http';
+import { explainLimitError } from './limits';
 import { session, standalone } from './session';
 
 const unauthorized = (error: unknown) => error instanceof ApiError && error.status === 401;
@@ -58,6 +59,7 @@ async function call<T>(
     if (unauthorized(error) && state !== 'expired') session.set({ state: state === 'in' ? 'expired' : 'out' });
     if (error instanceof ApiError && error.status === 412)
       error.message = 'Someone else has changed this since you opened it. Close this dialog to see the current values.';
+    if (error instanceof ApiError && error.field) error.message = explainLimitError(error.message, error.field);
     throw error;
   }
 }

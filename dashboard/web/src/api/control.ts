@@ -2,6 +2,7 @@
 import { withQuery } from '../lib/router';
 import { api } from './client';
 import { path } from './http';
+import type { Level } from './limits';
 
 /** Like `path`, under the admin API. */
 export const admin = (text: TemplateStringsArray, ...names: string[]) => '/api/admin/v1' + path(text, ...names);
@@ -87,19 +88,8 @@ export interface Cluster extends Policies {
   created_at: string;
 }
 
-export interface Level {
-  name: string;
-  field?: string;
-  mode: string;
-  limit: number | null;
-  burst: number | null;
-  used: number | null;
-  refused: number;
-  shadowed: number;
-  last_refused_at: string | null;
-}
-
 export interface EffectiveLimits {
+  cluster: string;
   plan: string;
   status: string;
   limits: Limits;

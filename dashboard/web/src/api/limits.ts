@@ -1,7 +1,7 @@
 // Names, units and notation of plan limits.
 import type { AmountKind } from '../lib/amounts';
 import { bytes, duration } from '../lib/format';
-import type { Level } from './control';
+import { explainInvalid } from '../lib/validation';
 import definitions from './limits.generated.json';
 
 interface Kind {
@@ -27,6 +27,23 @@ export interface Limit {
   unset?: string;
   /** The plan feature that it limits. */
   feature?: string;
+  /** The field of a rate's burst. */
+  burst?: string;
+  /** What a tenant can do when it refuses a request. The server's refusals say the same. */
+  advice?: string;
+}
+
+/** A limit of one cluster, with its use. */
+export interface Level {
+  name: string;
+  field?: string;
+  mode: string;
+  limit: number | null;
+  burst: number | null;
+  used: number | null;
+  refused: number;
+  shadowed: number;
+  last_refused_at: string | null;
 }
 
 const kinds: Partial<Record<string, Kind>> = {
@@ -78,10 +95,23 @@ export const limitField = ({ field, label, kind, unset }: Limit) => ({
   words: unset ? ['unlimited', unset === 'Off' ? 'off' : 'default'] : ['unlimited'],
 });
 
-/** The part of a limit in use, from 0 to 1, if it has a level. */
+/** Replaces the fields of limits in a server's message with the labels that forms show. */
+export const withLabels = (message: string) =>
+  message.replace(/(?<![\w-])[a-z]+(_[a-z]+)+\b/g, (word) => planLimits.find((l) => l.field === word)?.label ?? word);
+
+/** Rewrites a server's error about a limit in the words of the forms, which also a preview's dialog must use. */
+export function explainLimitError(message: string, field: string): string {
+  const name = /^(?:limits|overrides)\.(\w+)$/.exec(field)?.[1];
+  const limit = planLimits.find((l) => l.field === name);
+  if (!limit) return message;
+  const cause = message.replace(`${field}: `, '');
+  const namesItself = planLimits.some((l) => cause.startsWith(`${l.field} `));
+  return withLabels(namesItself ? `${cause}.` : explainInvalid(message, field, limit.label));
+}
+
+/** The part of a count or size that is in use, from 0 to 1, if it has a level. */
 export function usedShare({ used, limit, burst }: Level): number | undefined {
-  const capacity = burst ?? limit;
-  return used !== null && capacity ? used / capacity : undefined;
+  return used !== null && limit && burst === null ? used / limit : undefined;
 }
 
 export const nearlyFull = 0.8;

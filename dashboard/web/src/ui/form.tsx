@@ -256,13 +256,20 @@ export function TextArea(props: FieldProps & { rows?: number }) {
   );
 }
 
-export function Select(props: FieldProps & { options: Record<string, string>; onChange?: (value: string) => void }) {
+interface SelectProps extends FieldProps {
+  options: Record<string, string>;
+  /** Replaces `initial` if the caller holds the value. */
+  value?: string;
+  onChange?: (value: string) => void;
+}
+
+export function Select(props: SelectProps) {
   const [attributes, labelled] = useField(props);
   const [value, setValue] = useState(String(props.initial ?? Object.keys(props.options)[0]));
   return labelled(
     <select
       {...attributes}
-      value={value}
+      value={props.value ?? value}
       onInput={(event) => {
         setValue(event.currentTarget.value);
         props.onChange?.(event.currentTarget.value);

@@ -139,6 +139,12 @@ export class Dashboard {
     return this.front.locator('tbody tr').filter({ hasText: text });
   }
 
+  /** The row of a plan's limit, with its chart and remedy if it is open. */
+  limit(label: string) {
+    const button = this.page.getByRole('button', { name: label, exact: true });
+    return this.main.getByRole('listitem').filter({ has: button });
+  }
+
   stat(label: string) {
     return this.page
       .locator('.stats > div')

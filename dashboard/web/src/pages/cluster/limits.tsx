@@ -1,17 +1,24 @@
-import type { EffectiveLimits, Level } from '../../api/control';
-import { allLimits, limitOf, nearlyFull, refusedRecently, showLimit, usedShare } from '../../api/limits';
-import { live, useQuery } from '../../api/query';
-import { ago, count, duration, sentence } from '../../lib/format';
-import { Empty, Loaded, Notice } from '../../ui/feedback';
+// A cluster's limits against its demand. "Plan and usage" and the operator's page of a cluster both show this.
+import { ChevronRight } from 'lucide-preact';
+import type { ComponentChildren } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+import { admin, type EffectiveLimits } from '../../api/control';
+import { hasHistory, useDemand, type Demand, type LimitRoutes } from '../../api/demand';
+import { allLimits, limitOf, nearlyFull, refusedRecently, showLimit, usedShare, type Level } from '../../api/limits';
+import { live, useQuery, type Query } from '../../api/query';
+import { onOperatorPage, session } from '../../api/session';
+import { ago, count, duration } from '../../lib/format';
+import { here, href, setParams, useParams } from '../../lib/router';
+import { Empty, Loaded } from '../../ui/feedback';
 import { Card } from '../../ui/layout';
-import { numeric, Table, type Column } from '../../ui/table';
+import { Sparkline } from '../../ui/sparkline';
+import { useSteadyRows } from '../../ui/steady-rows';
 import { Badge, Meter, Status } from '../../ui/values';
+import { ChangeLimit } from '../operator/overrides';
 import { LargestQueues } from '../queues/storage';
-
-const blockReasons: Partial<Record<string, string>> = {
-  storage: 'the storage quota is full. Set a retention to delete completed messages',
-  monthly_quota: 'the monthly quota is used up',
-};
+import { DemandChart, lineOf, SuggestedLimit } from './demand';
+import { LargerPlans } from './larger-plans';
+import { adviceFor, Refusing, refusingLimits, revealLimit } from './refusing';
 
 const featureNames: Partial<Record<string, string>> = {
   kv: 'Key-value store',
@@ -20,100 +27,79 @@ const featureNames: Partial<Record<string, string>> = {
   ephemeral: 'Ephemeral queues',
 };
 
-const explainBlock = (...reasons: string[]) =>
-  `Pushes are refused: ${reasons.map((r) => blockReasons[r] ?? `the cluster's status is “${sentence(r)}”`).join('. Also, ')}.`;
-
-/** What to do about the limits that finished work fills, by name. */
-const remedies: Partial<Record<string, string>> = {
-  storage: 'Set a retention to delete completed messages.',
-  partitions: 'Set a retention: empty partitions do not count.',
-};
-
 const isFilling = (level: Level) => level.mode !== 'off' && (usedShare(level) ?? 0) >= nearlyFull;
 
-/** `refusals` is the address of the cluster's list of refusals. `own` says that it is the selected cluster. */
-export function Levels({ url, refusals, own }: { url: string; refusals: string; own?: boolean }) {
+interface Props {
+  routes: LimitRoutes;
+  effective: EffectiveLimits;
+}
+
+/** `routes` must keep its identity between renders. */
+export function Limits({ routes }: Pick<Props, 'routes'>) {
   return (
-    <Loaded query={useQuery<EffectiveLimits>(url, live)}>
+    <Loaded query={useQuery<EffectiveLimits>(routes.effective, live)}>
       {(effective) => (
         <div id="limits" class="stack">
-          {effective.block_reasons.length > 0 && <Notice tone="bad">{explainBlock(...effective.block_reasons)}</Notice>}
-          {refusedRecently({ last_refused_at: effective.last_delayed_at }) && (
-            <Notice tone="warn">
-              Refusals are being delayed ({count(effective.delayed_refusals)} so far), because there are so many. Look
-              for a client that retries without a pause. Accepted requests are not delayed.
-            </Notice>
-          )}
-          {own && effective.levels.some((l) => l.name === 'storage' && isFilling(l)) && <LargestQueues />}
-          <Card
-            title={`Plan: ${effective.plan}`}
-            about={
-              effective.limits.max_delay_ms
-                ? `Requests over a rate wait up to ${count(effective.limits.max_delay_ms)} ms before they are refused.`
-                : undefined
-            }
-            actions={<Status of={effective.status} />}
-          >
-            <LevelTable effective={effective} refusals={refusals} />
-          </Card>
-          <small>
-            Counts restart after 24 hours without a refusal. Viewing the dashboard does not count against these limits.
-            {effective.partial && ' These levels and counts cover only the gateway that serves this page.'}
-          </small>
+          <Refusing effective={effective} routes={routes} />
+          <PlanCard effective={effective} routes={routes} />
         </div>
       )}
     </Loaded>
   );
 }
 
-/** Gives a row to each limit that is set, was changed or has refused something, and one line to the others. */
-function LevelTable({ effective, refusals }: { effective: EffectiveLimits; refusals: string }) {
+/** Gives a row to each limit that is set, was changed, has refused something or is open, and one line to the others. */
+function PlanCard({ effective, routes }: Props) {
+  const urgent = [...refusingLimits(effective), ...effective.levels.filter(isFilling).map((l) => l.name)];
+  // The most urgent limit opens by itself only with the page. Later, that would move what the user is reading.
+  const [openedFirst] = useState(urgent[0]);
+  const { limit: chosen } = useParams();
+  const open = chosen ?? openedFirst;
+  useEffect(() => revealLimit(chosen), [chosen]);
+
   const levels = effective.levels.toSorted((a, b) => allLimits.indexOf(limitOf(a)) - allLimits.indexOf(limitOf(b)));
   const inPlan = (l: Level) => !limitOf(l).feature || !!effective.features[limitOf(l).feature ?? ''];
-  const applies = (l: Level) =>
-    l.refused + l.shadowed > 0 || (inPlan(l) && (l.limit !== null || limitOf(l).field in effective.overrides));
-  const unlimited = levels.filter((l) => !applies(l) && inPlan(l) && !limitOf(l).unset);
+  const isSet = (l: Level) => l.limit !== null || limitOf(l).field in effective.overrides;
+  const hasRow = (l: Level) => l.name === open || l.refused + l.shadowed > 0 || (inPlan(l) && isSet(l));
+  const rank = (l: Level) => (urgent.includes(l.name) ? urgent.indexOf(l.name) : urgent.length);
+  const rows = levels.filter(hasRow).sort((a, b) => rank(a) - rank(b));
+  const { shown, bodyProps } = useSteadyRows(rows, (l) => l.name);
+
+  const unlimited = levels.filter((l) => !hasRow(l) && inPlan(l) && !limitOf(l).unset);
   const missing = new Set(levels.flatMap((l) => (inPlan(l) ? [] : (limitOf(l).feature ?? []))));
-  const columns: Column<Level>[] = [
-    {
-      title: 'Limit',
-      cell: (l) => (
-        <>
-          <strong>{limitOf(l).label}</strong> {l.mode !== 'enforce' && <Status of={l.mode} />}
-          <small>
-            {limitOf(l).about} · <code>{l.name}</code>
-          </small>
-        </>
-      ),
-    },
-    { title: 'Allowed', cell: (l) => <Allowed level={l} effective={effective} /> },
-    { title: 'In use', cell: (l) => <InUse level={l} /> },
-    { title: 'Refused', kind: 'numeric', cell: (l) => l.refused > 0 && <Refused level={l} list={refusals} /> },
-  ];
-  if (levels.some((l) => l.mode === 'shadow' || l.shadowed))
-    columns.push(numeric('Passed in shadow mode', (l) => l.shadowed));
-  const retention = effective.limits.default_completed_retention_seconds ?? 0;
-  const withUse = (l: Level) => limitOf(l).label + (l.used ? ` (${limitOf(l).kind.format(l.used)} in use)` : '');
+  const { max_delay_ms: delay, default_completed_retention_seconds: retention } = effective.limits;
   return (
-    <>
-      <Table
-        label="Limits"
-        rowId={(l) => l.name}
-        rows={levels
-          .filter(applies)
-          .sort((a, b) => +refusedRecently(b) - +refusedRecently(a) || +isFilling(b) - +isFilling(a))}
-        columns={columns}
-        empty={<Empty title="This plan sets no limits" />}
-      />
+    <Card
+      title={`Plan: ${effective.plan}`}
+      about={delay ? `Requests over a rate wait up to ${count(delay)} ms before they are refused.` : undefined}
+    >
+      {shown.length ? (
+        <>
+          <div class="limit-line limit-titles" aria-hidden>
+            <div>Limit</div>
+            <div>Allowed</div>
+            <div>In use, or demand in the last hour</div>
+            <div>Refused</div>
+          </div>
+          <ul class="limits" aria-label="Limits" {...bodyProps}>
+            {shown.map(({ id, row }) => (
+              <LimitRow key={id} level={row} open={row.name === open} effective={effective} routes={routes} />
+            ))}
+          </ul>
+        </>
+      ) : (
+        <Empty title="This plan sets no limits" />
+      )}
       <footer>
-        {retention > 0 && (
+        {!!retention && (
           <p>
             <strong>Default completed retention of new queues:</strong> {duration(retention)}.
           </p>
         )}
         {unlimited.length > 0 && (
           <p>
-            <strong>Unlimited:</strong> {unlimited.map(withUse).join(', ')}.
+            <strong>Unlimited:</strong> {unlimited.map((l, i) => [i > 0 && ', ', <Unlimited key={l.name} level={l} />])}
+            .
           </p>
         )}
         {missing.size > 0 && (
@@ -121,58 +107,157 @@ function LevelTable({ effective, refusals }: { effective: EffectiveLimits; refus
             <strong>Not in the plan:</strong> {[...missing].map((name) => featureNames[name] ?? name).join(', ')}.
           </p>
         )}
+        <p>
+          Counts restart after 24 hours without a refusal. Viewing the dashboard does not count against these limits.
+          {effective.partial && ' These levels and counts cover only the gateway that serves this page.'}
+        </p>
       </footer>
+    </Card>
+  );
+}
+
+function Unlimited({ level }: { level: Level }) {
+  const { label, kind } = limitOf(level);
+  return (
+    <>
+      {hasHistory(level.name) ? <a href={here({ limit: level.name })}>{label}</a> : label}
+      {!!level.used && ` (${kind.format(level.used)} in use)`}
     </>
+  );
+}
+
+function LimitRow({ level, open, effective, routes }: Props & { level: Level; open: boolean }) {
+  const { label, about } = limitOf(level);
+  const window = useParams().window === '24h' ? '24h' : '1h';
+  const hour = useDemand(routes, level, '1h');
+  const day = useDemand(routes, level, '24h', open && window === '24h');
+  const charted = window === '24h' ? day : hour;
+  return (
+    <li id={`limit-${level.name}`}>
+      <div class="limit-line">
+        <div>
+          <button type="button" aria-expanded={open} onClick={() => setParams({ limit: open ? 'none' : level.name })}>
+            <ChevronRight aria-hidden />
+            {label}
+          </button>{' '}
+          {level.mode !== 'enforce' && <Status of={level.mode} />}
+          <small>
+            {about} · <code>{level.name}</code>
+          </small>
+        </div>
+        <div data-label="Allowed">
+          <Allowed level={level} effective={effective} />
+        </div>
+        <div data-label="Use">
+          <Use level={level} history={hour} />
+          {isFilling(level) && !refusingLimits(effective).includes(level.name) && (
+            <small class="advice">{adviceFor(level)}</small>
+          )}
+        </div>
+        <div data-label="Refused">
+          <Refused level={level} cluster={effective.cluster} />
+        </div>
+      </div>
+      {open && (
+        <div class="limit-detail">
+          {hasHistory(level.name) ? (
+            <DemandChart level={level} effective={effective} window={window} query={charted} />
+          ) : (
+            <div class="remedy">
+              <h3>If it refuses a request</h3>
+              <p class="muted">{adviceFor(level)}</p>
+            </div>
+          )}
+          <Remedy level={level} effective={effective} demand={charted.data} />
+          {level.name === 'storage' && !onOperatorPage() && (
+            <div class="stack">
+              <LargestQueues />
+            </div>
+          )}
+        </div>
+      )}
+    </li>
+  );
+}
+
+function Remedy({ level, effective, demand }: { level: Level; effective: EffectiveLimits; demand?: Demand }) {
+  const isOperator = !!session.get().me?.is_operator;
+  // An operator can also open "Plan and usage" on a host without the admin API.
+  const noAdminAPI = useQuery(isOperator && !onOperatorPage() ? admin`/status` : null).error?.status === 404;
+  let remedy: ComponentChildren = <LargerPlans level={level} effective={effective} />;
+  if (!limitOf(level).field)
+    remedy = <p class="muted">An admin of the cluster sets it for each key, under API keys.</p>;
+  else if (noAdminAPI) remedy = <p class="muted">Open the dashboard at the address that serves the admin API.</p>;
+  else if (isOperator) remedy = <ChangeLimit level={level} effective={effective} suggested={demand?.suggested} />;
+  else if (level.limit === null) remedy = <p class="muted">Your plan does not limit this.</p>;
+  return (
+    <div class="remedy">
+      <h3>{isOperator ? 'Change this limit' : 'Get a higher limit'}</h3>
+      <SuggestedLimit level={level} demand={demand} />
+      {remedy}
+    </div>
   );
 }
 
 function Allowed({ level, effective }: { level: Level; effective: EffectiveLimits }) {
   const limit = limitOf(level);
+  const { burst } = level;
+  const overridden = [limit.field, limit.burst ?? ''].some((field) => field in effective.overrides);
   return (
     <>
-      {showLimit(limit, level.limit)}{' '}
+      <strong>{showLimit(limit, level.limit)}</strong> {overridden && <Badge tone="info">Override</Badge>}
+      {!!burst &&
+        (burst < (level.limit ?? 0) ? (
+          <Badge tone="warn">Only {count(burst)} at once</Badge>
+        ) : (
+          <small>Burst {count(burst)}</small>
+        ))}
       {limit.field in effective.overrides && (
-        <>
-          <Badge tone="info">Override</Badge>
-          <small>Plan: {showLimit(limit, effective.plan_limits[limit.field])}</small>
-        </>
-      )}
-      {level.burst !== null && level.burst < (level.limit ?? 0) && (
-        <div>
-          <Badge tone="warn">Only {count(level.burst)} at once</Badge>
-        </div>
+        <small>Plan: {showLimit(limit, effective.plan_limits[limit.field])}</small>
       )}
     </>
   );
 }
 
-function Refused({ level, list }: { level: Level; list: string }) {
+function Refused({ level, cluster }: { level: Level; cluster: string }) {
+  const filter = { refused_by: level.name };
+  const list = onOperatorPage() ? href('admin/refusals', { of: cluster, ...filter }) : here({ id: null, ...filter });
+  const reveal = () => setTimeout(() => document.getElementById('refusals')?.scrollIntoView());
   return (
     <>
-      <Badge tone={refusedRecently(level) ? 'bad' : 'neutral'}>{count(level.refused)}</Badge>
+      {level.refused > 0 && <Badge tone={refusedRecently(level) ? 'bad' : 'neutral'}>{count(level.refused)}</Badge>}
       {level.last_refused_at && (
         <small>
-          <a href={list}>Last refused {ago(level.last_refused_at)}</a>
+          <a href={list} onClick={reveal}>
+            Last refused {ago(level.last_refused_at)}
+          </a>
         </small>
       )}
+      {(level.mode === 'shadow' || level.shadowed > 0) && <small>{count(level.shadowed)} passed in shadow mode</small>}
     </>
   );
 }
 
-function InUse({ level }: { level: Level }) {
-  if (level.used === null) return <span class="muted">–</span>;
-  const { label, kind } = limitOf(level);
+/** Draws the last hour if there was any demand in it, and otherwise the current level. */
+function Use({ level, history: { data, error } }: { level: Level; history: Query<Demand> }) {
+  const { label, kind, burst: isRate } = limitOf(level);
   const share = usedShare(level);
-  if (share === undefined) return <>{kind.format(level.used)}</>;
+  let text = '';
+  if (isRate && data) text = data.peak ? `Peak ${kind.format(data.peak)}` : 'No demand';
+  else if (!isRate && level.used !== null) text = kind.format(level.used);
+  if (share !== undefined) text += ` (${Math.floor(share * 100)}%)`;
+  if (!text && !error) return null;
+  const tone = (share ?? 0) >= 1 ? 'bad' : isFilling(level) ? 'warn' : 'info';
   return (
-    <>
-      <Meter label={label} share={share} tone={share >= 1 ? 'bad' : share >= nearlyFull ? 'warn' : 'info'} />
+    <div class="use">
+      {data?.peak ? (
+        <Sparkline values={data.samples.map(([, value = 0]) => value)} limit={lineOf(level)} />
+      ) : (
+        share !== undefined && <Meter label={`${label} in use`} share={share} tone={tone} />
+      )}
       <small>
-        {level.burst === null
-          ? `${kind.format(level.used)} (${Math.floor(share * 100)}%)`
-          : `${count(Math.round(level.used))} of a burst of ${count(level.burst)}`}
+        {text} {error && (data ? 'The history is out of date.' : 'Could not load the history.')}
       </small>
-      {isFilling(level) && <small>{remedies[level.name]}</small>}
-    </>
+    </div>
   );
 }

@@ -1,12 +1,12 @@
 import { ShieldCheck } from 'lucide-preact';
 import { admin } from '../../api/control';
-import { limitOf } from '../../api/limits';
+import { allLimits, limitOf } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
 import { sentence } from '../../lib/format';
-import { here, useParams, withQuery } from '../../lib/router';
+import { here, setParams, useParams, withQuery } from '../../lib/router';
 import { DocsLink } from '../../ui/docs';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
-import { Filters, Input } from '../../ui/form';
+import { Filters, Input, Select } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import type { Column } from '../../ui/table';
@@ -68,8 +68,13 @@ const clusterColumn: Column<Refusal> = {
   cell: (r) => (r.cluster ? <a href={here({ of: r.cluster })}>{r.cluster}</a> : '–'),
 };
 
+const causes = {
+  '': 'All causes',
+  ...Object.fromEntries(allLimits.flatMap(({ name, label }) => (name ? [[name, `${label} limit`] as const] : []))),
+};
+
 export function Refusals({ url, global }: { url: string; global?: boolean }) {
-  const { of, ...params } = useParams();
+  const { of, refused_by: limit, ...params } = useParams();
   const id = params.id?.trim();
   const query = useQuery<Refusal>(id ? `${url}/${encodeURIComponent(id)}` : null);
   return (
@@ -82,6 +87,16 @@ export function Refusals({ url, global }: { url: string; global?: boolean }) {
       <Card
         title="Recent refusals"
         about="The last 24 hours, newest first. A flood is sampled, but the counts beside the limits are exact."
+        actions={
+          <Select
+            name="refused_by"
+            label="Refused by"
+            hideLabel
+            options={causes}
+            value={limit ?? ''}
+            onChange={(name) => setParams({ refused_by: name })}
+          />
+        }
       >
         <Filters submit="Look up">
           <Input name="id" label="Request ID" placeholder="request_id of the error" initial={id} />
@@ -90,11 +105,13 @@ export function Refusals({ url, global }: { url: string; global?: boolean }) {
         <ListTable<Refusal>
           label="Recent refusals"
           rowId={(r) => r.request_id}
-          url={withQuery(url, { cluster: global ? of : undefined })}
+          url={withQuery(url, { cluster: global ? of : undefined, limit_name: limit })}
           interval={slow}
           limit={global ? undefined : 5}
           columns={global ? [...columns, clusterColumn] : columns}
-          empty={<Empty title="No refusals in the last 24 hours" icon={ShieldCheck} />}
+          empty={
+            <Empty title={`No refusals ${limit ? 'by this limit ' : ''}in the last 24 hours`} icon={ShieldCheck} />
+          }
         />
       </Card>
     </div>

@@ -1,5 +1,6 @@
 import { useMemo } from 'preact/hooks';
 import { admin } from '../../api/control';
+import { consoleRoutes } from '../../api/demand';
 import { slow, useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
@@ -12,7 +13,7 @@ import { Card, CardPage, Page, Segmented } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { numeric, type Column } from '../../ui/table';
 import { Time } from '../../ui/values';
-import { Levels } from './limits';
+import { Limits } from './limits';
 import { Refusals } from './refusals';
 
 type Amount =
@@ -93,7 +94,10 @@ function samplesOf(rows: Row[], period: Period, amounts: Amount[]): Sample[] {
 }
 
 const columnsOf = (period: Period, ...labels: Column<Row>[]): Column<Row>[] => [
-  { title: 'Period', cell: (r) => r.start.slice(0, periods[period].digits).replace('T', ' ') },
+  {
+    title: 'Period',
+    cell: (r) => <time dateTime={r.start}>{r.start.slice(0, periods[period].digits).replace('T', ' ')}</time>,
+  },
   ...labels,
   numeric('Requests', (r) => r.requests),
   numeric('Refusals', (r) => r.refusals),
@@ -122,7 +126,7 @@ export function ClusterUsage() {
   return (
     <Page
       title="Plan and usage"
-      about="What this cluster has used, what was refused, and what its plan allows."
+      about="What this cluster asks of its plan, what was refused, and what it has used."
       actions={
         session.get().me?.is_operator && (
           <a class="button" href={href('admin/clusters/detail', { id: cluster, tab: 'overrides' })}>
@@ -131,9 +135,9 @@ export function ClusterUsage() {
         )
       }
     >
+      <Limits routes={consoleRoutes} />
+      <Refusals url={consoleRoutes.refusals} />
       <Usage />
-      <Refusals url="/api/console/refusals" />
-      <Levels url="/api/console/limits" refusals="#refusals" own />
     </Page>
   );
 }

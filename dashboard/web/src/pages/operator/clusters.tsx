@@ -1,27 +1,26 @@
-import { useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import { admin, type Cluster, type Plan } from '../../api/control';
-import { etagOf } from '../../api/http';
+import { admin, type Cluster } from '../../api/control';
+import { adminRoutes } from '../../api/demand';
 import { useCellMaintenance } from '../../api/maintenance';
 import { useQuery } from '../../api/query';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams, withQuery, type Params } from '../../lib/router';
-import { Confirm, FormButton, FormDialog, openDialog, Opens } from '../../ui/dialog';
+import { FormButton, FormDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
-import { AmountInput, Form, Input, type Values } from '../../ui/form';
-import { FactsCard, CardPage, Page, Segmented } from '../../ui/layout';
+import { AmountInput, Input, type Values } from '../../ui/form';
+import { CardPage, Page, Segmented } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
-import { actions, Changes } from '../../ui/table';
+import { actions } from '../../ui/table';
 import { Badge, Status } from '../../ui/values';
-import { Levels } from '../cluster/limits';
+import { Limits } from '../cluster/limits';
 import { InviteButton } from '../organization/cluster-roles';
 import { Pauses } from '../cluster/paused';
 import { useRightsPreview } from '../organization/rights';
 import { confirmPlacement } from './capacity';
 import { ChangePlanButton } from './change-plan';
-import { describeSettings, differences, LimitEditor, readSettings } from './limit-editor';
-import { PlanPreview } from './plan-preview';
 import { MoveDialog } from './moves';
+import { Overrides } from './overrides';
 import { PlanSelect } from './plans';
 import { DeleteResource, resourceHref, ResourceLink, ScheduledDeletion, SlugInput, StatusDialog } from './resource';
 
@@ -130,6 +129,7 @@ export function ClusterDetail() {
   const url = admin`/clusters/${id}`;
   const query = useQuery<Cluster>(url);
   const cluster = query.data;
+  const routes = useMemo(() => adminRoutes(id), [id]);
   const maintenance = useCellMaintenance(cluster?.cell);
   const saveSpread = (values: Values) =>
     api.patch(url, { spread: values.number('spread') }, cluster).then(() => 'Spread changed');
@@ -137,6 +137,7 @@ export function ClusterDetail() {
     <Page
       title={id}
       parent={['Clusters', 'admin/clusters']}
+      about={cluster && <Placement of={cluster} />}
       actions={
         cluster &&
         cluster.status !== 'deleting' && (
@@ -174,25 +175,8 @@ export function ClusterDetail() {
           <>
             <Pauses of={maintenance.data} />
             <ScheduledDeletion kind="cluster" id={id} of={c} />
-            <FactsCard
-              of={{
-                Status: statusOf(c),
-                ...(c.status_reason && { Reason: c.status_reason }),
-                Tenant: <ResourceLink kind="tenant" id={c.tenant} />,
-                Plan: planOf(c),
-                Cell: <ResourceLink kind="cell" id={c.cell} />,
-              }}
-            />
-            <Segmented
-              param="tab"
-              value={tab}
-              options={{ levels: 'Live levels', overrides: 'Overrides and shadow mode' }}
-            />
-            {tab === 'overrides' ? (
-              <Overrides url={url} cluster={c} />
-            ) : (
-              <Levels url={`${url}/effective`} refusals={href('admin/refusals', { of: c.slug })} />
-            )}
+            <Segmented param="tab" value={tab} options={{ levels: 'Limits', overrides: 'Overrides and shadow mode' }} />
+            {tab === 'overrides' ? <Overrides cluster={c} /> : <Limits routes={routes} />}
           </>
         )}
       </Loaded>
@@ -200,34 +184,16 @@ export function ClusterDetail() {
   );
 }
 
-function Overrides({ url, cluster }: { url: string; cluster: Cluster }) {
-  const current = { ...cluster, limits: cluster.overrides };
-  function review(values: Values) {
-    const next = readSettings(values, current, 'overrides');
-    const { limits: overrides, ...policies } = next;
-    const patch = { overrides, ...policies };
-    openDialog(
-      <Confirm
-        title="Review changes"
-        target={{ Cluster: cluster.slug }}
-        count="1 cluster"
-        harmless
-        submit="Save overrides"
-        wide
-        onSubmit={() => api.patch(url, patch, cluster).then(() => 'Overrides saved')}
-      >
-        <Changes of={differences(describeSettings(current, 'overrides'), describeSettings(next, 'overrides'))} />
-        <PlanPreview url={`${url}/preview`} patch={patch} />
-      </Confirm>,
-    );
-  }
-  return (
-    <Loaded query={useQuery<Plan>(admin`/plans/${cluster.plan}`)}>
-      {(plan) => (
-        <Form key={etagOf(cluster)} submit="Review changes" onSubmit={review}>
-          <LimitEditor current={current} plan={plan} />
-        </Form>
-      )}
-    </Loaded>
-  );
-}
+const Placement = ({ of: c }: { of: Cluster }) => (
+  <span class="row placement">
+    <span>{statusOf(c)}</span>
+    {c.status_reason && <span>Reason: {c.status_reason}</span>}
+    <span>
+      Tenant <ResourceLink kind="tenant" id={c.tenant} />
+    </span>
+    <span>Plan {planOf(c)}</span>
+    <span>
+      Cell <ResourceLink kind="cell" id={c.cell} />
+    </span>
+  </span>
+);

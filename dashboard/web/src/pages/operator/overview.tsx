@@ -4,6 +4,7 @@ import { maintenanceInterval, pausesOf, type Maintenance } from '../../api/maint
 import { useQuery } from '../../api/query';
 import { bytes, count, plural, sentence, sum } from '../../lib/format';
 import { href, useParams, withQuery } from '../../lib/router';
+import { Chart, type Sample } from '../../ui/chart';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Findings, type Finding } from '../../ui/findings';
 import { Card, Page, Segmented, Stat } from '../../ui/layout';
@@ -35,10 +36,13 @@ interface Activity {
   by_storage: ClusterActivity[];
   by_refusals: ClusterActivity[];
   cells: CellActivity[];
+  /** Gateways before 0.10.0 leave it out. */
+  points?: { at: string; requests: number; refusals: number }[];
 }
 
 const windows = { '5m': '5 min', '1h': '1 h', '24h': '24 h' };
 const throttledShown = 3;
+const requestSeries = ['Served', 'Refused'];
 
 export function OperatorOverview() {
   const { window = '5m' } = useParams();
@@ -72,6 +76,9 @@ export function OperatorOverview() {
 const causeOf = ({ cause }: ClusterActivity) =>
   cause?.limit ? `${sentence(limitOf({ name: cause.limit }).label)} limit` : cause && sentence(cause.code);
 
+/** The name of the main cause, if it is one of the limits that plans have. */
+const planLimitOf = ({ cause }: ClusterActivity) => limitOf({ name: cause?.limit ?? '' }).name;
+
 function* findings({ cells, by_refusals }: Activity): Generator<Finding> {
   for (const { cell, status, maintenance } of cells) {
     const link = resourceHref({ kind: 'cell', id: cell });
@@ -83,8 +90,8 @@ function* findings({ cells, by_refusals }: Activity): Generator<Finding> {
     const verb = refusedRecently({ last_refused_at: c.cause?.last_at ?? null }) ? 'is' : 'was';
     yield [
       'warn',
-      `${c.cluster} ${verb} throttled. ${causeOf(c) ?? ''}: ${plural(c.refusals, 'request')} refused`,
-      resourceHref({ kind: 'cluster', id: c.cluster }),
+      `${c.cluster} ${verb} throttled: ${plural(c.refusals, 'request')} refused. Main cause: ${causeOf(c) ?? ''}`,
+      withQuery(resourceHref({ kind: 'cluster', id: c.cluster }), { limit: planLimitOf(c) }),
     ];
   }
 }
@@ -104,7 +111,7 @@ const refusedColumns: Column<ClusterActivity>[] = [
     title: 'Main cause',
     cell: (c) => (
       <>
-        <a href={href('admin/refusals', { of: c.cluster })}>{causeOf(c) ?? 'Unknown'}</a>
+        <a href={href('admin/refusals', { of: c.cluster, refused_by: planLimitOf(c) })}>{causeOf(c) ?? 'Unknown'}</a>
         <TimeNote label="Last on" at={c.cause?.last_at} />
       </>
     ),
@@ -120,7 +127,24 @@ const Ranking = ({ empty, ...table }: Omit<TableProps<ClusterActivity>, 'rowId'>
   </Card>
 );
 
-function Rankings({ from, to, cells, ...top }: Activity) {
+function Requests({ points }: Required<Pick<Activity, 'points'>>) {
+  const period = useParams().window === '24h' ? 'hour' : 'minute';
+  const served = sum(points, (p) => p.requests);
+  const refused = sum(points, (p) => p.refusals);
+  return (
+    <Card title="Requests" about={`Of all clusters, per ${period}. The last ${period} is not over yet.`}>
+      <Chart
+        label={`Requests per ${period}`}
+        summary={`${count(served)} served and ${count(refused)} refused.`}
+        series={requestSeries}
+        samples={points.map((p): Sample => [Date.parse(p.at) / 1000, p.requests, p.refusals])}
+        bars
+      />
+    </Card>
+  );
+}
+
+function Rankings({ from, to, cells, points, ...top }: Activity) {
   const seconds = (Date.parse(to) - Date.parse(from)) / 1000;
   const perSecond = (n: number) => (n > 0 && n / seconds < 0.1 ? '< 0.1' : count(n / seconds));
   const rates: Column<Traffic>[] = [
@@ -143,6 +167,7 @@ function Rankings({ from, to, cells, ...top }: Activity) {
           link={href('admin/cells')}
         />
       </dl>
+      {points && <Requests points={points} />}
       <Ranking label="Most refused" rows={top.by_refusals} columns={refusedColumns} empty="No refusals" />
       <div class="columns">
         <Ranking label="Busiest" rows={top.by_traffic} columns={[clusterColumn, ...rates]} empty="No traffic" />

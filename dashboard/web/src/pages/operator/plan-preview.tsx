@@ -1,7 +1,7 @@
 import { useCallback, useEffect, useState } from 'preact/hooks';
 import { money, type Estimate } from '../../api/billing';
 import { api } from '../../api/client';
-import { limitOf } from '../../api/limits';
+import { limitOf, withLabels } from '../../api/limits';
 import { useQuery } from '../../api/query';
 import { count, plural, sentence } from '../../lib/format';
 import { Loaded, Notice } from '../../ui/feedback';
@@ -63,7 +63,7 @@ export const PreviewResult = (preview: Preview) => (
   <>
     {preview.warnings.map((warning) => (
       <Notice key={warning} tone="warn">
-        {warning}
+        {withLabels(warning)}
       </Notice>
     ))}
     {preview.costs && <Costs rows={preview.costs} />}

@@ -7,7 +7,7 @@ import { type QueueDetail, type QueueSummary } from '../../api/queues';
 import { can, standalone } from '../../api/session';
 import { bytes, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
-import { route } from '../../lib/router';
+import { href, route } from '../../lib/router';
 import { Confirm, FormDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { AmountInput, type Values } from '../../ui/form';
@@ -78,12 +78,15 @@ function SetRetention({ queue }: { queue: string }) {
   );
 }
 
-function summarize({ retainedBytes, completedBytes, completedRetentionSeconds, heldBy, partial }: Storage) {
-  const unread = retainedBytes > 0 && !completedBytes && !heldBy.length;
+/** Nothing in such a queue is ever completed, so a completed retention would delete nothing. */
+const isUnread = (s: Storage) => s.retainedBytes > 0 && !s.completedBytes && !s.heldBy.length;
+
+function summarize(storage: Storage) {
+  const { retainedBytes, completedBytes, completedRetentionSeconds, partial } = storage;
+  if (isUnread(storage))
+    return `${bytes(retainedBytes)} that no consumer group reads, so consume or clear them, or set the option Retention.`;
   return [
-    unread
-      ? `${bytes(retainedBytes)} that no consumer group reads.`
-      : `${bytes(retainedBytes)}, of which about ${bytes(completedBytes)} is completed.`,
+    `${bytes(retainedBytes)}, of which about ${bytes(completedBytes)} is completed.`,
     completedRetentionSeconds
       ? `Completed messages are kept for ${duration(completedRetentionSeconds)}.`
       : 'Completed retention is off.',
@@ -98,9 +101,18 @@ export function QueueStorage({ queue, title = 'Storage' }: { queue: string; titl
       title={title}
       about={query.data && summarize(query.data)}
       actions={
-        <Opens label="Set retention" needs="admin">
-          <SetRetention queue={queue} />
-        </Opens>
+        query.data &&
+        (isUnread(query.data) ? (
+          can('admin') && (
+            <a class="button" href={href('queues/detail', { queue, tab: 'options' })}>
+              Open the queue's options
+            </a>
+          )
+        ) : (
+          <Opens label="Set retention" needs="admin">
+            <SetRetention queue={queue} />
+          </Opens>
+        ))
       }
     >
       <Table<Holder>

@@ -1,0 +1,97 @@
+// The notices above a cluster's limits: what is refused now, and what to do about it.
+import type { EffectiveLimits, List } from '../../api/control';
+import type { LimitRoutes } from '../../api/demand';
+import { limitOf, refusedRecently, type Level } from '../../api/limits';
+import { slow, useQuery } from '../../api/query';
+import { ago, count, plural, sentence } from '../../lib/format';
+import { here, withQuery } from '../../lib/router';
+import { Notice } from '../../ui/feedback';
+
+/** The quotas that refuse every push once they are full, by their names in block_reasons. */
+const quotas: Partial<Record<string, { name: string; full: string }>> = {
+  storage: { name: 'storage', full: 'the storage quota is full' },
+  monthly_quota: { name: 'month', full: 'the monthly quota is used up' },
+};
+
+const limitsShown = 3;
+const ongoingMs = 30_000;
+
+const isOngoing = (level: Level) => Date.now() - Date.parse(level.last_refused_at ?? '') < ongoingMs;
+
+/** The names of the limits that have refused requests recently: full quotas, then those that still do, then the rest. */
+export function refusingLimits({ block_reasons, levels }: EffectiveLimits): string[] {
+  const full = block_reasons.flatMap((reason) => quotas[reason]?.name ?? []);
+  const recent = levels.filter(refusedRecently).sort((a, b) => +isOngoing(b) - +isOngoing(a) || b.refused - a.refused);
+  return [...new Set([...full, ...recent.map((level) => level.name)])];
+}
+
+export function Refusing({ effective, routes }: { effective: EffectiveLimits; routes: LimitRoutes }) {
+  const { block_reasons, levels, status } = effective;
+  const refusing = refusingLimits(effective).flatMap((name) => levels.find((level) => level.name === name) ?? []);
+  const fullQuota = ({ name }: Level) => block_reasons.map((r) => quotas[r]).find((quota) => quota?.name === name);
+  const onlyPushes = ['grace', 'push_blocked', 'export_only'].includes(status);
+  return (
+    <>
+      {status !== 'active' && (
+        <Notice tone="bad">
+          <strong>
+            {onlyPushes ? 'Pushes' : 'Requests'} are refused: the cluster's status is “{sentence(status)}”.
+          </strong>
+        </Notice>
+      )}
+      {refusing.slice(0, limitsShown).map((level) => (
+        <LimitNotice key={level.name} level={level} full={fullQuota(level)?.full} routes={routes} />
+      ))}
+      {refusing.length > limitsShown && (
+        <Notice tone="warn">
+          {plural(refusing.length - limitsShown, 'more limit')} refused requests in the last five minutes:{' '}
+          {refusing
+            .slice(limitsShown)
+            .map((level) => limitOf(level).label)
+            .join(', ')}
+          .
+        </Notice>
+      )}
+      {refusedRecently({ last_refused_at: effective.last_delayed_at }) && (
+        <Notice tone="warn">
+          Refusals are being delayed ({count(effective.delayed_refusals)} so far), because there are so many. Look for a
+          client that retries without a pause. Accepted requests are not delayed.
+        </Notice>
+      )}
+    </>
+  );
+}
+
+/** Scrolls to the row of a limit, if it has one. */
+export const revealLimit = (name = '') =>
+  document.getElementById(`limit-${name}`)?.scrollIntoView({ block: 'nearest' });
+
+/** What a client can do about a limit's refusals. The usual advice, to retry, cannot help with a limit of zero. */
+export const adviceFor = (level: Level) =>
+  level.limit === 0 ? 'The limit is zero, so retrying will not help.' : limitOf(level).advice;
+
+function LimitNotice({ level, full, routes }: { level: Level; full?: string; routes: LimitRoutes }) {
+  const { name, label } = limitOf(level);
+  // Only the refusal itself says whether a rate was exceeded, or a single request was larger than its burst.
+  const url = level.burst ? withQuery(routes.refusals, { limit_name: name, limit: 1 }) : null;
+  const last = useQuery<List<{ code: string }>>(url, slow).data?.items[0];
+  const oversized = level.burst && last?.code === 'batch_exceeds_burst';
+  const ongoing = !!full || isOngoing(level);
+  return (
+    <Notice tone={ongoing ? 'bad' : 'warn'}>
+      <strong>
+        {full
+          ? `Pushes are refused: ${full}.`
+          : ongoing
+            ? `${label} limit: requests are being refused.`
+            : `${label} limit: a request was last refused ${ago(level.last_refused_at ?? '')}.`}
+      </strong>{' '}
+      {oversized
+        ? `A batch is larger than the burst. Send at most ${count(level.burst ?? 0)} at once.`
+        : adviceFor(level)}{' '}
+      <a href={here({ limit: name })} onClick={() => revealLimit(name)}>
+        Show the limit
+      </a>
+    </Notice>
+  );
+}
