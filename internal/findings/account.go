@@ -56,7 +56,7 @@ var quotas = map[string]struct{ full, free string }{
 // OfLimit compares the usage of a limit with its amount. advice is the sentence that the limit's refusals give.
 func OfLimit(name, label, advice string, used, amount int64, enforced bool) (all []Finding) {
 	var remedy string
-	if name == "storage" || name == "partitions" { // finished work fills these, so the remedy is not obvious
+	if amount > 0 && (name == "storage" || name == "partitions") { // finished work fills these, so the remedy is not obvious
 		remedy = "; " + strings.ToLower(advice[:1]) + strings.TrimSuffix(advice[1:], ".")
 	}
 	page := Page("limits", "limit", name)
