@@ -65,32 +65,9 @@ function typeName(value: unknown): string {
   return Object.prototype.toString.call(value).slice(8, -1);
 }
 
-/** Deeper values, among them cyclic ones, take the slow path. */
-const MAX_PLAIN_DEPTH = 16;
-
-/** Whether a value has only what JSON has, apart from undefined members. Such a value needs no replacer. */
-function isPlain(value: unknown, depth = 0): boolean {
-  if (typeof value === 'string' || typeof value === 'boolean' || value === null) return true;
-  if (typeof value !== 'object') return Number.isFinite(value);
-  if (depth === MAX_PLAIN_DEPTH || 'toJSON' in value) return false;
-  const prototype: unknown = Object.getPrototypeOf(value);
-  if (prototype === Array.prototype) {
-    const elements = value as unknown[];
-    for (let i = 0; i < elements.length; i++) if (!isPlain(elements[i], depth + 1)) return false;
-    return true;
-  }
-  if (prototype !== Object.prototype) return false;
-  for (const key of Object.keys(value)) {
-    const member = Object.getOwnPropertyDescriptor(value, key);
-    if (!member || !('value' in member)) return false; // a getter must run only once
-    if (member.value !== undefined && !isPlain(member.value, depth + 1)) return false;
-  }
-  return true;
-}
-
-/** A replacer makes `JSON.stringify` several times slower. */
+/** A replacer makes `JSON.stringify` slower, and a string needs none. */
 function stringify(value: unknown): string | undefined {
-  return isPlain(value) ? JSON.stringify(value) : JSON.stringify(value, refuseLossyValue);
+  return typeof value === 'string' ? JSON.stringify(value) : JSON.stringify(value, refuseLossyValue);
 }
 
 /** Returns JSON text. It refuses values that `JSON.stringify` would silently change or that the server would refuse. */

@@ -228,12 +228,13 @@ export class Lease {
 
   /** In an ordered batch, the last ack completes all messages and the first is named in a refusal. */
   #batchAcks(first: number, last: number, transaction: Transaction): wire.AckRequest[] {
-    const acks = this.messages.slice(first, last + 1).map((_, i) => this.#wireAck(first + i));
+    if (first === last) return [this.#wireAck(last)];
+    const ids = this.messages.slice(first, last + 1).map((message) => message.transactionId);
     // Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
-    const lastIsUnique = acks.findIndex((ack) => ack.transactionId === acks.at(-1)?.transactionId) === last - first;
+    const lastIsUnique = ids.findIndex((id) => id === ids.at(-1)) === last - first;
     // The server warns of a delayed push that has the id of an ack.
-    if (this.unordered || transaction.hasTimers || !lastIsUnique) return acks;
-    return acks.filter((_, i) => i === 0 || i === last - first);
+    if (this.unordered || transaction.hasTimers || !lastIsUnique) return ids.map((_, i) => this.#wireAck(first + i));
+    return [this.#wireAck(first), this.#wireAck(last)];
   }
 
   /** Returns the unsent acks and deferred nacks of the first `count` messages. */

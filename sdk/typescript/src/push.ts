@@ -54,6 +54,11 @@ export function dueTime({ delayMs, at }: PushOptions): { delayMs: number } | { r
   return { runAt: at.toISOString() };
 }
 
+/** Encodes a further member of an item. That takes a third of the time of encoding an object with all of them. */
+function member<K extends keyof wire.PushItem>(name: K, value: wire.PushItem[K] | undefined): string {
+  return value === undefined ? '' : `,"${name}":${encode(value)}`;
+}
+
 export function encodeItem<T>(
   queue: string,
   data: T,
@@ -91,8 +96,8 @@ export function encodeItem<T>(
   }
   if (replace) throw invalidArgument('replace needs delayMs or at');
   const { json, untraced } = encodeMessage(options, traced, (headers) => {
-    const fields = encode<wire.PushItem>({ queue, partition, transactionId, headers, dedupUntil });
-    return `${fields.slice(0, -1)},"payload":${payload}}`;
+    const address = `"queue":${encode(queue)}${member('partition', partition)}${member('transactionId', transactionId)}`;
+    return `{${address}${member('headers', headers)}${member('dedupUntil', dedupUntil)},"payload":${payload}}`;
   });
   return { transactionId, resource, json, untraced, unique, dedupUntil };
 }
