@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,20 +69,20 @@ var celeryLoads = []appLoad{
 // apps measures the programs of the SDKs' guides beside the same programs on River, BullMQ and Dramatiq, and a Celery
 // application on Queengate and on Redis.
 func (w *world) apps() group {
-	goApp := filepath.Join(filepath.Dir(w.data), "go-app")
-	queenctl := filepath.Join(filepath.Dir(w.data), "queenctl")
+	goApp, queenctl := w.data+"-go-app", w.data+"-queenctl"
 	g := group{name: "apps", prepare: func(ctx context.Context) error {
 		root, err := sdkdriver.Root()
 		for folder, program := range map[string]string{appsFolder: goApp, "cmd/queenctl": queenctl} {
-			build := exec.CommandContext(ctx, "go", "-C", filepath.Join(root, folder), "build", "-o", program)
+			build := exec.CommandContext(ctx, "go", "-C", filepath.Join(cmp.Or(w.sdkSource, root), folder), "build", "-o", program)
 			build.Stderr = os.Stderr
 			err = errors.Join(err, build.Run())
 		}
 		return err
 	}}
+	nodeApp := filepath.Join(w.sdkSource, appsFolder, "app.js")
 	languages := []appLanguage{
 		{"go", "river", []string{goApp}, 16_000, map[string]float64{"push": 5, "noop": 1.5}},
-		{"node", "bullmq", []string{"node", appsFolder + "/app.js"}, 16_000, map[string]float64{"push": 1, "noop": 1.5}},
+		{"node", "bullmq", []string{"node", nodeApp}, 16_000, map[string]float64{"push": 1, "noop": 1.5}},
 		{"python", "dramatiq", []string{"scripts/python.sh", appsFolder + "/app.py"}, 6000, map[string]float64{"push": 1.5, "noop": 1}},
 	}
 	for _, load := range appLoads {

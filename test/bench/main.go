@@ -92,7 +92,7 @@ func app(args []string) int {
 	fs.StringVar(&s.binary, "binary", "", "queengate program to measure, such as an earlier release (default: build this checkout)")
 	fs.StringVar(&s.against, "against", "",
 		"a second queengate program, with which each case of the groups apps, pipeline, peers, jobs, tenants, overload and hosted alternates")
-	fs.StringVar(&s.source, "against-source", "", "checkout of that program, whose Go and Python SDKs it gets in the group pipeline")
+	fs.StringVar(&s.source, "against-source", "", "checkout of that program, whose SDKs it gets in the groups apps and pipeline")
 	fs.UintVar(&s.rate, "rate", 0, "messages a second that the group soak offers (default: 70 % of the peak), or events for pipeline-soak")
 	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
 	if err := fs.Parse(args); err != nil {

@@ -45,7 +45,7 @@ type world struct {
 	profileTo string     // file for a CPU profile of the case that runs; "": none
 	plotTo    string     // file for the plot of the group overload or soak; "": none
 	against   string     // queengate program to compare with; "": none
-	sdkSource string     // checkout whose Go and Python SDKs the applications use; "": this one
+	sdkSource string     // checkout whose SDKs the applications use; "": this one
 	soakRate  float64    // messages per second; 0: a share of the peak
 
 	againstSource string // the sdkSource of the system that runs against
