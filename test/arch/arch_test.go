@@ -217,6 +217,7 @@ var mayImport = map[string][]string{
 	"internal/testkit/launch": {"internal/testkit"},
 	"internal/testkit/stack":  {"internal/testkit/...", "internal/datadir", "migrations"},
 	"test/bench":              {"..."},
+	"test/bench/pipeline":     {"client"},
 	"test/e2e":                {"..."},
 	"test/e2e/contract":       {"..."},
 	"test/arch":               {},

@@ -18,8 +18,9 @@ Event = dict[str, Any]
 
 
 def new_event(partition: int, seq: int) -> Event:
-    return {"partition": partition, "seq": seq, "stage": 0, "type": "order.created", "customer": f"cus_{random.getrandbits(52):x}",
-            "amount": random.randrange(100_000) / 100, "currency": "EUR", "createdMs": time.time_ns() // 1_000_000}
+    return {"partition": partition, "seq": seq, "stage": 0, "type": "order.created",
+            "customer": f"cus_{random.getrandbits(52):x}", "amount": random.randrange(100_000) / 100, "currency": "EUR",
+            "createdMs": time.time_ns() // 1_000_000}
 
 
 def id_of(event: Event) -> str:
