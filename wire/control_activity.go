@@ -14,7 +14,7 @@ type Activity struct {
 	ByStorage  []ClusterActivity `json:"by_storage" doc:"The ten that store the most."`
 	ByRefusals []ClusterActivity `json:"by_refusals" doc:"The ten with the most refused requests."`
 	Cells      []CellActivity    `json:"cells" doc:"All cells, ordered by slug."`
-	Points     []ActivityPoint   `json:"points" doc:"The requests of all clusters in each minute of the window, or each hour of 24h."`
+	Points     []ActivityPoint   `json:"points,omitempty" doc:"If asked for: the requests of all clusters by minute, or by hour for 24h."`
 }
 
 // ActivityPoint counts the requests of one minute or hour. The last point of an Activity is still growing.

@@ -24,7 +24,8 @@ func TestActivityRanksClustersAndShowsPausedCells(t *testing.T) {
 		throttledQueues.pushOne(status)
 	}
 	throttledQueues.want(400, "POST /api/v1/push", `{"items":7}`)
-	// Twelve more clusters were busier three hours ago.
+	// Twelve more clusters were busier three hours ago, in a time zone whose hours start at half past.
+	op.want(200, "PATCH /tenants/"+busy, m{"time_zone": "Asia/Kolkata"})
 	op.exec(t, `SELECT queengate.create_cluster(id, 'old-' || i, $2, 'local') FROM queengate.tenants, generate_series(1, 12) i WHERE slug = $1`, busy, plan)
 	op.exec(t, `SELECT queengate.add_usage('1', 1, json_agg(json_build_object('cluster', id, 'key', id, 'op', 'push',
 		'minute', now() - interval '3 hours', 'n', ARRAY[100 * substr(slug, 5)::int, 0, 0, 0, 0, 0, 0, 0, 0])))
@@ -46,7 +47,7 @@ func TestActivityRanksClustersAndShowsPausedCells(t *testing.T) {
 		t.Errorf("last day: got %+v, want the top ten, and all clusters in the cell's sum", day)
 	}
 	for window, step := range map[string]time.Duration{"5m": time.Minute, "1h": time.Minute, "24h": time.Hour} {
-		got := activity(window)
+		got := activity(window + "&points=true")
 		var requests, refusals int64
 		next := got.From
 		for _, p := range got.Points {

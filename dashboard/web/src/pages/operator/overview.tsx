@@ -36,7 +36,7 @@ interface Activity {
   by_storage: ClusterActivity[];
   by_refusals: ClusterActivity[];
   cells: CellActivity[];
-  /** Gateways before 0.10.0 leave it out. */
+  /** Only if it was asked for. */
   points?: { at: string; requests: number; refusals: number }[];
 }
 
@@ -127,24 +127,33 @@ const Ranking = ({ empty, ...table }: Omit<TableProps<ClusterActivity>, 'rowId'>
   </Card>
 );
 
-function Requests({ points }: Required<Pick<Activity, 'points'>>) {
-  const period = useParams().window === '24h' ? 'hour' : 'minute';
-  const served = sum(points, (p) => p.requests);
-  const refused = sum(points, (p) => p.refusals);
+/** It has a request of its own, so that the rankings need not wait for the points of many clusters. */
+function Requests() {
+  const { window = '5m' } = useParams();
+  const period = window === '24h' ? 'hour' : 'minute';
+  const query = useQuery<Activity>(withQuery(admin`/activity`, { window, points: 'true' }), maintenanceInterval);
   return (
     <Card title="Requests" about={`Of all clusters, per ${period}. The last ${period} is not over yet.`}>
-      <Chart
-        label={`Requests per ${period}`}
-        summary={`${count(served)} served and ${count(refused)} refused.`}
-        series={requestSeries}
-        samples={points.map((p): Sample => [Date.parse(p.at) / 1000, p.requests, p.refusals])}
-        bars
-      />
+      <Loaded query={query}>
+        {({ points = [] }) => {
+          const served = sum(points, (p) => p.requests);
+          const refused = sum(points, (p) => p.refusals);
+          return (
+            <Chart
+              label={`Requests per ${period}`}
+              summary={`${count(served)} served and ${count(refused)} refused.`}
+              series={requestSeries}
+              samples={points.map((p): Sample => [Date.parse(p.at) / 1000, p.requests, p.refusals])}
+              bars
+            />
+          );
+        }}
+      </Loaded>
     </Card>
   );
 }
 
-function Rankings({ from, to, cells, points, ...top }: Activity) {
+function Rankings({ from, to, cells, ...top }: Activity) {
   const seconds = (Date.parse(to) - Date.parse(from)) / 1000;
   const perSecond = (n: number) => (n > 0 && n / seconds < 0.1 ? '< 0.1' : count(n / seconds));
   const rates: Column<Traffic>[] = [
@@ -167,7 +176,7 @@ function Rankings({ from, to, cells, points, ...top }: Activity) {
           link={href('admin/cells')}
         />
       </dl>
-      {points && <Requests points={points} />}
+      <Requests />
       <Ranking label="Most refused" rows={top.by_refusals} columns={refusedColumns} empty="No refusals" />
       <div class="columns">
         <Ranking label="Busiest" rows={top.by_traffic} columns={[clusterColumn, ...rates]} empty="No traffic" />
