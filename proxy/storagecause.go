@@ -81,7 +81,8 @@ func (s *storageCause) describe(used int64, withNames bool) string {
 	case holder.Bytes > s.CompletedBytes:
 		return fmt.Sprintf("%s keeps about %d bytes until %s finishes its oldest messages", queue, holder.Bytes, group)
 	case s.CompletedBytes == 0:
-		return fmt.Sprintf("%s has %d bytes that no consumer group reads, so consume or clear them, or set retentionSeconds", queue, s.RetainedBytes)
+		return fmt.Sprintf("%s has %d bytes that no consumer group reads, so consume or clear them, or set retentionSeconds and retentionEnabled",
+			queue, s.RetainedBytes)
 	case s.CompletedRetentionSeconds > 0:
 		return fmt.Sprintf("%s keeps about %d bytes of completed messages for %d seconds", queue, s.CompletedBytes, s.CompletedRetentionSeconds)
 	}

@@ -169,6 +169,7 @@ test('full storage comes first, with its history and advice for a queue that nob
   server,
 }) => {
   await assignPlan(server, tenant, { max_retained_bytes: 1024 });
+  await server.admin('PATCH', `/tenants/${tenant.slug}`, { time_zone: 'Asia/Kolkata' }); // its hours start at half past
   expect(await pushEach(tenant, 1, 'x'.repeat(1022))).toBe(0);
   await expect.poll(() => pushEach(tenant, 1)).toBe(1);
   sql(
@@ -194,6 +195,19 @@ test('full storage comes first, with its history and advice for a queue that nob
   await ui.expectUsableEverywhere();
   await ui.follow("Open the queue's options");
   await expect(ui.field('Retention')).toBeVisible();
+  await expect(ui.field('Delete old messages')).toBeVisible();
+});
+
+test('a refusal that a retry cannot cure comes before more frequent ones', async ({ ui, tenant, server }) => {
+  await assignPlan(server, tenant, { max_msgs_per_sec: 0.001, msgs_burst: 2, max_payload_bytes: 1024 });
+  expect(await pushEach(tenant, 1, 'x'.repeat(2000))).toBe(1);
+  expect(await pushEach(tenant, 6)).toBeGreaterThan(2);
+  await ui.open('');
+  const lines = ui.main.locator('.findings').getByRole('link', { name: /refused/ });
+  await expect(lines).toHaveText([/Payload size/, /Message rate/]);
+  await ui.open('usage', { refused_by: 'payload' });
+  await expect(ui.main.locator('#refusals')).toBeInViewport();
+  await expect(notices(ui)).toHaveText([/Payload size/, /Message rate/]);
 });
 
 test('the plan form names contradicting limits by their labels', async ({ operator: ui, tenant, server }) => {

@@ -102,12 +102,14 @@ func (r *controlReading) monthlyQuotas(ctx context.Context) error {
 }
 
 // selectRefusals counts a cluster's newest 300 refusals of the last five minutes by limit. It searches the text, because the JSON
-// operators fail on a message that contains \u0000.
+// operators fail on a message that contains \u0000. Limits that a retry cannot pass come first.
 const selectRefusals = `SELECT cluster_id, name, count(*), max(at), bool_or(sampled OR n = 300) FROM (
 		SELECT r.*, row_number() OVER (PARTITION BY r.cluster_id) AS n FROM unnest($1::uuid[]) c (id), LATERAL (
-			SELECT cluster_id, at, substring(detail::text FROM '"limit":\{"name":"(\w+)"') AS name, strpos(detail::text, '"sampled":true') > 0 AS sampled
+			SELECT strpos(detail::text, '"status":429') > 0 AS passes,
+				cluster_id, at, substring(detail::text FROM '"limit":\{"name":"(\w+)"') AS name,
+				strpos(detail::text, '"sampled":true') > 0 AS sampled
 			FROM queengate.refusals WHERE cluster_id = c.id AND at > now() - interval '5 minutes' ORDER BY at DESC LIMIT 300) r) r
-	WHERE name IS NOT NULL GROUP BY 1, 2 ORDER BY 3 DESC, 2`
+	WHERE name IS NOT NULL GROUP BY 1, 2 ORDER BY bool_and(passes), 3 DESC, 2`
 
 func (r *controlReading) refusals(ctx context.Context) error {
 	var limit string

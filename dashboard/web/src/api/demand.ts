@@ -71,7 +71,7 @@ async function storageSamples(routes: LimitRoutes, window: Window, signal: Abort
   const stored = items.map((row) => ({ start: Date.parse(row.start) / 1000, bytes: row.retained_bytes }));
   const samples: Sample[] = [];
   for (let time = Math.floor(now / step) * step - 60 * minutes; time <= now; time += step) {
-    const last = stored.findLast((row) => row.start <= time);
+    const last = stored.findLast((row) => row.start < time + step); // a tenant's hours may start at half past
     const holds = last && Math.min(now, time + step) - (last.start + step) < sampleLifeSeconds;
     samples.push([time, holds ? last.bytes : 0]);
   }

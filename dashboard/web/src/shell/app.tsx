@@ -96,6 +96,14 @@ function revealCard(main: HTMLElement, id: string) {
   return () => observer.disconnect();
 }
 
+/** Returns the id of the card that an address is about, if that is only a part of its page. */
+function cardOf(page: string, params: Partial<Record<string, string>>) {
+  const hasLimits = ['usage', 'limits'].includes(page);
+  if (hasLimits && (params['refused_by'] || params['id'])) return 'refusals';
+  if (hasLimits && params['view']) return 'usage';
+  return findRoute(page)?.partOf && page;
+}
+
 function Shell({ user }: { user: Query<unknown> }) {
   const { page, params } = useStore(route);
   const main = useRef<HTMLElement>(null);
@@ -112,10 +120,10 @@ function Shell({ user }: { user: Query<unknown> }) {
     main.current?.focus();
     scrollTo(0, 0);
   }, [key]);
-  useLayoutEffect(
-    () => (main.current && findRoute(page)?.partOf ? revealCard(main.current, page) : undefined),
-    [key, page],
-  );
+  useLayoutEffect(() => {
+    const card = cardOf(page, route.get().params);
+    return main.current && card ? revealCard(main.current, card) : undefined;
+  }, [key, page]);
   // The overview lists pauses under "Needs attention".
   const showsPauses = page && !['operator', 'user'].includes(findRoute(page)?.for ?? 'user') && audiences.queues();
   return (

@@ -98,7 +98,7 @@ export function SuggestedLimit({ level, demand }: { level: Level; demand?: Deman
       </strong>
       <small>
         It would have refused nothing in {windows[window].name}. Retries count as demand and inflate it, so less may be
-        enough.
+        enough. A load that has only just begun may need more.
       </small>
     </div>
   );

@@ -171,7 +171,7 @@ function LimitRow({ level, open, effective, routes }: Props & { level: Level; op
           <Remedy level={level} effective={effective} demand={charted.data} />
           {level.name === 'storage' && !onOperatorPage() && (
             <div class="stack">
-              <LargestQueues />
+              <LargestQueues filling={isFilling(level)} />
             </div>
           )}
         </div>

@@ -18,10 +18,16 @@ const ongoingMs = 30_000;
 
 const isOngoing = (level: Level) => Date.now() - Date.parse(level.last_refused_at ?? '') < ongoingMs;
 
-/** The names of the limits that have refused requests recently: full quotas, then those that still do, then the rest. */
+/** A retry can pass a rate or get a long-poll slot. It cannot pass a size or a count. */
+const passesLater = (level: Level) => !!limitOf(level).burst || level.name === 'parked';
+
+const byUrgency = (a: Level, b: Level) =>
+  +isOngoing(b) - +isOngoing(a) || +passesLater(a) - +passesLater(b) || b.refused - a.refused;
+
+/** The names of the limits that have refused requests recently: full quotas, and then the others by urgency. */
 export function refusingLimits({ block_reasons, levels }: EffectiveLimits): string[] {
   const full = block_reasons.flatMap((reason) => quotas[reason]?.name ?? []);
-  const recent = levels.filter(refusedRecently).sort((a, b) => +isOngoing(b) - +isOngoing(a) || b.refused - a.refused);
+  const recent = levels.filter(refusedRecently).sort(byUrgency);
   return [...new Set([...full, ...recent.map((level) => level.name)])];
 }
 
@@ -47,8 +53,10 @@ export function Refusing({ effective, routes }: { effective: EffectiveLimits; ro
           {plural(refusing.length - limitsShown, 'more limit')} refused requests in the last five minutes:{' '}
           {refusing
             .slice(limitsShown)
-            .map((level) => limitOf(level).label)
-            .join(', ')}
+            .map((level, i) => [
+              i > 0 && ', ',
+              <LimitLink key={level.name} name={level.name} text={limitOf(level).label} />,
+            ])}
           .
         </Notice>
       )}
@@ -70,6 +78,12 @@ export const revealLimit = (name = '') =>
 export const adviceFor = (level: Level) =>
   level.limit === 0 ? 'The limit is zero, so retrying will not help.' : limitOf(level).advice;
 
+const LimitLink = ({ name = '', text }: { name?: string; text: string }) => (
+  <a href={here({ limit: name })} onClick={() => revealLimit(name)}>
+    {text}
+  </a>
+);
+
 function LimitNotice({ level, full, routes }: { level: Level; full?: string; routes: LimitRoutes }) {
   const { name, label } = limitOf(level);
   // Only the refusal itself says whether a rate was exceeded, or a single request was larger than its burst.
@@ -89,9 +103,7 @@ function LimitNotice({ level, full, routes }: { level: Level; full?: string; rou
       {oversized
         ? `A batch is larger than the burst. Send at most ${count(level.burst ?? 0)} at once.`
         : adviceFor(level)}{' '}
-      <a href={here({ limit: name })} onClick={() => revealLimit(name)}>
-        Show the limit
-      </a>
+      <LimitLink name={name} text="Show the limit" />
     </Notice>
   );
 }

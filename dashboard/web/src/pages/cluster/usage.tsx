@@ -169,7 +169,12 @@ function Usage() {
   if (by.includes('key'))
     labels.push({ title: 'Key', cell: (r) => (r.key ? `${r.key_name ?? ''} (${r.key})` : 'Tokens and storage') });
   return (
-    <Card title="Usage" about="In the organization's time zone." actions={<Controls period={period} url={url} />}>
+    <Card
+      id="usage"
+      title="Usage"
+      about="In the organization's time zone."
+      actions={<Controls period={period} url={url} />}
+    >
       <div class="toolbar">
         <Segmented param="view" value={view} options={views} />
         {!chart && (
@@ -202,7 +207,10 @@ export function OperatorUsage() {
   const columns = columnsOf(
     period,
     { title: 'Tenant', cell: (r) => r.tenant },
-    { title: 'Cluster', cell: (r) => <a href={href('usage', { cluster: r.cluster })}>{r.cluster}</a> },
+    {
+      title: 'Cluster',
+      cell: (r) => <a href={href('usage', { cluster: r.cluster, view: 'messages' })}>{r.cluster}</a>,
+    },
   );
   return (
     <CardPage

@@ -81,12 +81,15 @@ function SetRetention({ queue }: { queue: string }) {
 /** Nothing in such a queue is ever completed, so a completed retention would delete nothing. */
 const isUnread = (s: Storage) => s.retainedBytes > 0 && !s.completedBytes && !s.heldBy.length;
 
+const unreadAdvice =
+  "that no consumer group reads, so consume or clear them. To let them expire, turn on “Delete old messages” and set “Retention” in the queue's options.";
+
 function summarize(storage: Storage) {
   const { retainedBytes, completedBytes, completedRetentionSeconds, partial } = storage;
-  if (isUnread(storage))
-    return `${bytes(retainedBytes)} that no consumer group reads, so consume or clear them, or set the option Retention.`;
   return [
-    `${bytes(retainedBytes)}, of which about ${bytes(completedBytes)} is completed.`,
+    isUnread(storage)
+      ? `${bytes(retainedBytes)} that no consumer group reads.`
+      : `${bytes(retainedBytes)}, of which about ${bytes(completedBytes)} is completed.`,
     completedRetentionSeconds
       ? `Completed messages are kept for ${duration(completedRetentionSeconds)}.`
       : 'Completed retention is off.',
@@ -94,15 +97,24 @@ function summarize(storage: Storage) {
   ].join(' ');
 }
 
-export function QueueStorage({ queue, title = 'Storage' }: { queue: string; title?: string }) {
+interface Props {
+  queue: string;
+  title?: string;
+  /** The cluster is running out of storage. Otherwise a queue without a reader may just be waiting for its first. */
+  filling?: boolean;
+}
+
+export function QueueStorage({ queue, title = 'Storage', filling }: Props) {
   const query = useQuery<Storage>(path`/api/v1/resources/queues/${queue}/storage`, slow);
+  const storage = query.data;
+  const needsExpiry = filling && storage && isUnread(storage);
   return (
     <Card
       title={title}
-      about={query.data && summarize(query.data)}
+      about={storage && (needsExpiry ? `${bytes(storage.retainedBytes)} ${unreadAdvice}` : summarize(storage))}
       actions={
-        query.data &&
-        (isUnread(query.data) ? (
+        storage &&
+        (needsExpiry ? (
           can('admin') && (
             <a class="button" href={href('queues/detail', { queue, tab: 'options' })}>
               Open the queue's options
@@ -131,7 +143,7 @@ export function QueueStorage({ queue, title = 'Storage' }: { queue: string; titl
   );
 }
 
-export function LargestQueues() {
+export function LargestQueues({ filling }: Pick<Props, 'filling'>) {
   return (
     <Loaded query={useQuery<{ queues: QueueSummary[] }>('/api/v1/resources/queues', slow)}>
       {({ queues }) =>
@@ -139,7 +151,9 @@ export function LargestQueues() {
           .filter((q) => q.retainedBytes)
           .sort((a, b) => b.retainedBytes - a.retainedBytes)
           .slice(0, largestQueues)
-          .map(({ name }) => <QueueStorage key={name} queue={name} title={`Storage of ${showName(name)}`} />)
+          .map(({ name }) => (
+            <QueueStorage key={name} queue={name} title={`Storage of ${showName(name)}`} filling={filling} />
+          ))
       }
     </Loaded>
   );
