@@ -11,7 +11,10 @@ import (
 
 // randomText is empty in a third of the calls. Otherwise it has what JSON must escape, and invalid UTF-8.
 func randomText(r *rand.Rand) string {
-	pieces := []string{"a", "plain text", `"`, `\`, "[", "\n", "\x00", "\b", "\x7f", "<&>", "é", "\u2028", "😀", "\xff", "\xed\xa0\x80", "\xe2\x82"}
+	pieces := []string{
+		"a", "plain text", `"`, `\`, "[", "\n", "\x00", "\b", "\x7f", "<&>", "é", "\u2028", "😀",
+		"\xff", "\xed\xa0\x80", "\xe2\x82",
+	}
 	var text strings.Builder
 	for range max(r.IntN(9)-2, 0) {
 		text.WriteString(pieces[r.IntN(len(pieces))])

@@ -13,7 +13,7 @@ import (
 
 const pipelineSoakIntervals = 30
 
-// pipelineSoak runs the Go pipeline through a gateway and a broker in processes of their own, and kills the broker after a third of the time.
+// pipelineSoak runs the Go pipeline through a separate gateway and broker, and kills the broker after a third of the time.
 func (w *world) pipelineSoak() group {
 	r := &pipelineSoakRun{pipeline: pipeline{w: w, inFlight: 20_000, warmUp: pipelinePartitions * pipelineBatch}}
 	r.command = []string{w.goPipelineApp()}
