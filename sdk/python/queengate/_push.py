@@ -96,7 +96,7 @@ def untraced_request(member: str, item: EncodedItem) -> Callable[[], bytes] | No
 
 
 def _encode_plain_item(queue: str, partition: str | None, transaction_id: str, payload: bytes) -> bytes:
-    """Encodes the most common item, in half the time of `encode_message`."""
+    """Encodes the most common item without the overhead of `encode_message`."""
     in_partition = b"" if partition is None else b',"partition":' + encode_value(partition)
     members = encode_value(queue), in_partition, encode_value(transaction_id), payload
     return b'{"queue":%s%s,"transactionId":%s,"payload":%s}' % members

@@ -204,7 +204,7 @@ class TransactionBuilder:
 
         # With pushes first, failedIndex means the same under both of the server's result orders.
         operations = [encode_object(type="push", items=encode(self._pushes))] if self._pushes else []
-        if acks:  # one call of the encoder costs a third of one for each
+        if acks:  # encoded together, because each call of the encoder has a fixed cost
             listed = encode_value([{"type": "ack", **ack.members(), "consumerGroup": ack.delivery.fields["consumerGroup"]}
                                    for ack in acks])
             operations.append(listed[1:-1])

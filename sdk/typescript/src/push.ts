@@ -54,7 +54,7 @@ export function dueTime({ delayMs, at }: PushOptions): { delayMs: number } | { r
   return { runAt: at.toISOString() };
 }
 
-/** Encodes a further member of an item. That takes a third of the time of encoding an object with all of them. */
+/** Encodes a further member of an item. That is faster than encoding an object with all of them. */
 function member<K extends keyof wire.PushItem>(name: K, value: wire.PushItem[K] | undefined): string {
   return value === undefined ? '' : `,"${name}":${encode(value)}`;
 }
