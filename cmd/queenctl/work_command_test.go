@@ -145,9 +145,10 @@ func TestWorkFinishesRunningJobsAfterASignal(t *testing.T) {
 	}
 }
 
-// stubborn is a script whose first run starts a child that ignores SIGTERM. Both hold a lock, so a later run can tell whether
-// they are gone. The script itself exits with 0 on SIGTERM.
-const stubborn = `exec 9>> lock
+// stubborn is a script whose first run reads its payload and starts a child that ignores SIGTERM. Both hold a lock, so a later run
+// can tell whether they are gone. The script itself exits with 0 on SIGTERM.
+const stubborn = `cat > /dev/null
+	exec 9>> lock
 	flock -n 9 || { echo overlap >> runs; exit; }
 	if [ -e started ]; then echo again $id >> runs; exit; fi
 	trap 'echo TERM >> runs; exit 0' TERM

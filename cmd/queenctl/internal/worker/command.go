@@ -28,6 +28,18 @@ const (
 type command struct {
 	args, env      []string
 	stdout, stderr io.Writer
+	tieToWorker    func(leader *os.Process) (cancel func()) // killGroupWithWorker, except in tests
+}
+
+// heldReader blocks until release is closed.
+type heldReader struct {
+	from    io.Reader
+	release chan struct{}
+}
+
+func (r heldReader) Read(p []byte) (int, error) {
+	<-r.release
+	return r.from.Read(p)
 }
 
 // NewCommand returns a Handler that starts a process for each job. The writers must be safe for concurrent use.
@@ -36,7 +48,7 @@ func NewCommand(args []string, stdout, stderr io.Writer) Handler {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "TRACEPARENT=") || strings.HasPrefix(v, "TRACESTATE=")
 	})
-	return &command{args, env, stdout, stderr}
+	return &command{args, env, stdout, stderr, killGroupWithWorker}
 }
 
 func (c *command) await(_ context.Context, cause error) error {
@@ -51,8 +63,9 @@ func (c *command) await(_ context.Context, cause error) error {
 
 func (c *command) run(ctx context.Context, m *client.Message, pause func(error)) error {
 	stdout, stderr := &output{to: c.stdout}, &output{to: c.stderr}
+	payload := heldReader{from: bytes.NewReader(m.Data), release: make(chan struct{})}
 	cmd := exec.Command(c.args[0], c.args[1:]...)
-	cmd.Stdin, cmd.WaitDelay = bytes.NewReader(m.Data), outputWait
+	cmd.Stdin, cmd.WaitDelay = payload, outputWait
 	cmd.Env, cmd.SysProcAttr = slices.Clone(c.env), newProcessGroup()
 	for _, f := range fieldsOf(m) {
 		cmd.Env = append(cmd.Env, f.variable+"="+f.value)
@@ -65,7 +78,10 @@ func (c *command) run(ctx context.Context, m *client.Message, pause func(error))
 		pause(err)
 		return errGiveBack
 	}
-	defer killGroupWithWorker(cmd.Process)()
+	// The group exists only once the command runs. A child that it starts at once would survive a worker that is killed
+	// before the next line, so it must not have the payload by then.
+	defer c.tieToWorker(cmd.Process)()
+	close(payload.release)
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
 
