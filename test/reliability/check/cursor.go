@@ -176,6 +176,10 @@ func (j *judge) popped(o *operation, e *hist.Event, a *hist.PopArgs, v *hist.Pop
 	if e.Kind == hist.Info || e.Kind == hist.Fail && e.Status >= 500 || parked {
 		j.hazy[r] = int64(e.T)
 	}
+	// A gateway sends a waiting pop to another broker if the first one fails, which may already have made a claim.
+	if gateway && a.Wait && !a.AutoAck && !j.faults.quiet(o.inv, int64(e.T)) {
+		j.resent[r] = int64(e.T)
+	}
 	if e.Kind != hist.OK || v == nil || len(v.Messages) == 0 {
 		return
 	}
@@ -315,6 +319,9 @@ func (j *judge) attempts(c *cursor, g *grant, ms []hist.Message) {
 	for _, r := range []reader{c.reader(), {c.lane.key.tenant, "", c.group}} {
 		if at, ok := j.hazy[r]; ok && (at >= last.inv || j.faults.pausedThrough(at, last.inv)) {
 			exact = false
+		}
+		if at, ok := j.resent[r]; ok && at >= last.inv && g.ret-last.inv >= g.length {
+			exact = false // a lost claim has had time to expire
 		}
 	}
 	for _, o := range j.under {

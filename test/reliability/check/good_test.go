@@ -198,3 +198,43 @@ func TestAGoodHistoryPasses(t *testing.T) {
 		})
 	}
 }
+
+// A gateway repeats a waiting pop whose broker was killed. If that broker had made a claim, the claim counts as an attempt.
+func TestOnlyAResentPopExplainsASkippedAttempt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		node         string
+		wait, killed bool
+		gap          int64
+		passes       bool
+	}{
+		"resent":               {"gw1", true, true, 4 * second, true},
+		"without a gateway":    {"br1", true, true, 4 * second, false},
+		"without waiting":      {"gw1", false, true, 4 * second, false},
+		"without a fault":      {"gw1", true, false, 4 * second, false},
+		"before a lease's end": {"gw1", true, true, 0, false},
+	} {
+		s := tell(t, queue("W2"))
+		s.h.Topology.Gateways = []string{"gw1"}
+		s.push("q", 1, 2)
+		pop := s.as(0, c.node, hist.Pop, &hist.PopArgs{Queue: "q", Group: "g", Wait: c.wait})
+		if c.killed {
+			kill := hist.Fault{Name: "N1", Action: "kill-9", Target: "br2", Effect: "gone"}
+			s.fault(1, hist.FaultBegins, kill)
+			s.fault(1, hist.FaultObserved, kill)
+			s.fault(1, hist.FaultEnds, kill)
+		}
+		first := s.answer("q", "g", 0, 1, true)
+		pop.ok(first.v)
+		s.ack(first)
+		s.now += c.gap
+		s.tries["q/g/1"]++
+		s.ack(s.pop("q", "g", 1))
+		s.end()
+
+		rules, texts := red(s.judge())
+		if c.passes && len(rules) > 0 || !c.passes && !slices.Equal(rules, []string{"A6"}) {
+			t.Errorf("%s: got the violations %q", name, texts)
+		}
+	}
+}

@@ -52,6 +52,7 @@ type judge struct {
 	lost   map[reader]int64 // when the last pop of unknown outcome was given up
 	hazy   map[reader]int64 // likewise, and pops that ended in a 5xx: they may have claimed
 	widest int64            // the largest batch that a pop has asked for
+	resent map[reader]int64 // when the last pop returned that a gateway may have sent twice
 	sought map[reader]seek
 	txns   []*transaction
 	dead   letters
@@ -97,7 +98,7 @@ type Options struct {
 func judgeEvents(h *hist.Header, events iter.Seq2[hist.Event, error], cut func() error, opt Options) (*Report, error) {
 	j := &judge{
 		book: newBook(h), under: map[int64]*operation{}, leases: map[string]*lease{}, lost: map[reader]int64{}, hazy: map[reader]int64{},
-		sought: map[reader]seek{}, phases: map[string]bool{},
+		resent: map[reader]int64{}, sought: map[reader]seek{}, phases: map[string]bool{},
 		keys: map[string][]*keyOp{}, timers: map[string][]*timerOp{}, states: map[*lane][]stateRead{},
 	}
 	for _, q := range h.Queues {
