@@ -42,6 +42,12 @@ func (r heldReader) Read(p []byte) (int, error) {
 	return r.from.Read(p)
 }
 
+// WriteTo keeps io.Copy from splitting the payload, which would break a command that reads only once.
+func (r heldReader) WriteTo(w io.Writer) (int64, error) {
+	<-r.release
+	return io.Copy(w, r.from)
+}
+
 // NewCommand returns a Handler that starts a process for each job. The writers must be safe for concurrent use.
 func NewCommand(args []string, stdout, stderr io.Writer) Handler {
 	// The worker's own trace context does not belong to its jobs.

@@ -3,9 +3,11 @@
 package worker
 
 import (
+	"bytes"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,5 +33,24 @@ func TestCommandGetsItsPayloadOnlyWhenItsGroupWouldDieWithTheWorker(t *testing.T
 	}
 	if got, _ := os.ReadFile(file); string(got) != payload {
 		t.Errorf("the command read %q, want %q", got, payload)
+	}
+}
+
+type writeSizes []int
+
+func (w *writeSizes) Write(p []byte) (int, error) {
+	*w = append(*w, len(p))
+	return len(p), nil
+}
+
+func TestPayloadIsSentInOneWrite(t *testing.T) {
+	t.Parallel()
+	const size = 60_000 // more than io.Copy's buffer, and less than a pipe's
+	payload := heldReader{from: bytes.NewReader(make([]byte, size)), release: make(chan struct{})}
+	close(payload.release)
+	var sizes writeSizes
+	_, err := io.Copy(&sizes, payload)
+	if err != nil || !slices.Equal(sizes, []int{size}) {
+		t.Errorf("got writes of %v bytes, and %v", sizes, err)
 	}
 }
