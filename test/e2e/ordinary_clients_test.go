@@ -54,7 +54,7 @@ type ordinaryEvent struct {
 
 // TestOrdinaryClientsGetPromptAndTrueAnswers lets clients with default settings meet each event, in a cluster of their own.
 // The documented refusal must arrive without a delay by the budget of refusals, allowed calls must pass, and confirmed
-// messages must be stored in order. The gateway counts the delays, so a busy machine cannot fail the test.
+// messages must be stored in order. The gateway counts the delays, so only a server without enough CPU time can cause a false failure.
 func TestOrdinaryClientsGetPromptAndTrueAnswers(t *testing.T) {
 	t.Parallel()
 	const defaultThrottle = "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=120"
