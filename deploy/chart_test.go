@@ -325,7 +325,7 @@ func TestValuesOfThePreviousReleaseRenderLikeTheDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range []string{"528cc83", "97016f5", "f6faec9", "3acd358", "46c8941", "5af4750", "5ac9e7e", "039894d"} {
+	for _, release := range []string{"528cc83", "97016f5", "f6faec9", "3acd358", "46c8941", "5af4750", "5ac9e7e", "039894d", "dc63df6"} {
 		got, err := renderTexts(t, "cell", read(t, "testdata/values-"+release+".yaml"))
 		if err != nil {
 			t.Fatal(err)

@@ -39,7 +39,7 @@ func exec(t *testing.T, conn *pgx.Conn, sql string) {
 func TestChangedRoutinesHaveANewGeneration(t *testing.T) {
 	t.Parallel()
 	conn := connect(t)
-	schema, err := os.ReadFile("testdata/broker-039894d.sql")
+	schema, err := os.ReadFile("testdata/broker-dc63df6.sql")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,7 @@
 
 # Oldest first: a release's position is the version of its stored formats.
 # shellcheck disable=SC2034 # for the scripts that source this one
-releases=(02adfe1 528cc83 97016f5 f6faec9 3acd358 46c8941 5af4750 5ac9e7e 039894d)
+releases=(02adfe1 528cc83 97016f5 f6faec9 3acd358 46c8941 5af4750 5ac9e7e 039894d dc63df6)
 apidiff=$(go tool -modfile=tools/go.mod -n apidiff)
 
 # write_api TREE FOLDER writes the exported API of both modules of a source tree to the folder.
