@@ -1,5 +1,4 @@
-// The module keeps the path under which it was released, so that its import paths stay the same.
-module github.com/queengate/queengate/deploy/rel
+module github.com/queengate/queengate/test/reliability
 
 go 1.26.0
 

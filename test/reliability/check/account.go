@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // pushed takes a push that came back, or never did.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // million writes a good history of about a million events: 16 queues, pushes of 5, each popped, acknowledged and fetched.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // laneKey names a partition. All of it is strings that the harness chose.

@@ -3,7 +3,7 @@ package check
 import (
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // caps judges C5 and C6 against what the database holds.

@@ -1,6 +1,6 @@
 package check
 
-import "github.com/queengate/queengate/deploy/rel/hist"
+import "github.com/queengate/queengate/test/reliability/hist"
 
 // clock relates the clock of the database to that of the run. Every push that was answered queued, and whose record was
 // read, bounds the difference: its creation lies between its invocation and its completion.

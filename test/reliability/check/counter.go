@@ -3,7 +3,7 @@ package check
 import (
 	"slices"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // checkCounter checks that each value seen includes the increments that completed before, and none that began later.

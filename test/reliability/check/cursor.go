@@ -7,7 +7,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // cursor is everything about one partition and group.

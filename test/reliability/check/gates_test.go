@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // behind tells of a cluster behind two gateways.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // goodHistories are runs of every workload that keep all promises, with the rules that must have been tested.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // On an unordered queue, an offset says nothing about earlier ones, so the rules follow each job instead of a cursor.

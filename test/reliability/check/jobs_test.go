@@ -3,7 +3,7 @@ package check
 import (
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 var jobQueue = one(queue("W12"), func(q *hist.Queue) { q.Unordered = true })

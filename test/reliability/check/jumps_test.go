@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 const jump = 120 * second

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // clockMargin is the tolerance when the harness's clock is compared with a duration that PostgreSQL measured.

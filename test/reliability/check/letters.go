@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // replayPrefix begins the transaction ids of dead letters that were sent again; the id of the letter follows.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // What makes a machine a busy one for a while: a timer of 1 ms that was late by lateMs, or others that had crowded of all CPUs

@@ -3,7 +3,7 @@ package check
 import (
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 func TestDiskStallExplainsOnlyItsOwnDuration(t *testing.T) {

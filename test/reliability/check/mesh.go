@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // meshPop is a waiting pop of W11b, which runs with the change feed off.

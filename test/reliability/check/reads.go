@@ -3,7 +3,7 @@ package check
 import (
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // farthest is how far behind the last known offset another may lie before it is taken for nonsense.

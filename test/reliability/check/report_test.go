@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // A run that breaks nothing and proves nothing is unknown, with its reason.

@@ -1,6 +1,6 @@
 package check
 
-import "github.com/queengate/queengate/deploy/rel/hist"
+import "github.com/queengate/queengate/test/reliability/hist"
 
 // serial judges T3. A transaction is one node: its messages are appends to logs, whose order the offsets say, and its
 // acks are writes of cursors, whose order is the position. A plain push is a node for each partition (it promises no

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // sim is a broker in memory with clients that overlap, lose answers, sleep past their leases and retry: what a run looks

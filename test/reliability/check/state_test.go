@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // stateCase tells a history that passes its rule, and violates it when broken is set.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // timerLateness is how late a timer may fire while nothing is broken.

@@ -3,7 +3,7 @@ package check
 import (
 	"slices"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // transaction is one that was sent.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // undisturbed judges U1 and U2 for G12 and G13, whose clients must not notice their faults. A busy machine fails health

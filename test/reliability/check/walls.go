@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // ordered judges C7: a request that breaks several rules at once is refused for the first of them. What has been spent to that

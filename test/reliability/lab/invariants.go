@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // liveSegments leaves out the segments that retention has trimmed. It deletes them in a later commit.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Standby says whether PostgreSQL has a streaming standby, and whether a commit waits for it.

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // panicked matches a Go panic, recovered or not, and a fatal error. It is a copy of panicMarks in the product's

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 func TestWhichLinesArePanics(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // machineEvery is how often Noise notes what the machine is like: the kernel counts in hundredths of a second.

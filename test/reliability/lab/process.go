@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Process is one that the lab started. Its output goes to log/NAME.log in the folder of the run.

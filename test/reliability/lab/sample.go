@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Sample notes once a second, until ctx ends, what the parts use: memory, threads and open files of brokers, sessions of

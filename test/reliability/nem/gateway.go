@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // slow is how late everything is on a slow link to a broker, and late on one to Redis or the control database.

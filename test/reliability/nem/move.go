@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // moveStep is a step of a move, as the database in which it changes a state.

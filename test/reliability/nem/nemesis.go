@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // Nemesis owns the faults of a run. It is for one goroutine.

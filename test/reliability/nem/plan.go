@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // Plan is one fault to come.

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // postgres is N8: a session of a broker is killed, upon which PostgreSQL ends all of them and recovers, or the whole

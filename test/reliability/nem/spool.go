@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // The faults of a spool need one that is in use: all begin with taking PostgreSQL from the broker.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // Caps is G3: pushes, configures and deletions over more names than the plan has room for, pushes up to the cap of

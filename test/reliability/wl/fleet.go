@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // steady is producers and consumers that keep their connections to the load balancer and never retry. One queue is busy.

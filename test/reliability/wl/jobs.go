@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // jobs is W12: two groups run the jobs of an unordered queue, with more workers than partitions. Half of the workers take

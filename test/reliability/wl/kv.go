@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // keyspace is the namespace of a workload. It remembers the keys in use for the final reads.

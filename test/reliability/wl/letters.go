@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Letters is W7: what becomes of a message depends on its number, so that half of them end among the dead letters or are

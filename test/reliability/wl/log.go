@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Log is W1: producers write 8 partitions of two queues by pushes of 1 to 20 messages, a fifth of them by transactions

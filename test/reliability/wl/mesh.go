@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // disableFeed makes the change feed report no writes. Brokers still poll it, so they consider the database available.

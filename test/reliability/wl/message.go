@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // partitions names n partitions.

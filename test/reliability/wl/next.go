@@ -9,7 +9,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // nextPercent is the share of acks and transactions that ask for the next batch, in the workloads that do so.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // reason is one reason to refuse a push, in the order of evaluation. Two together must be answered as the first of them.

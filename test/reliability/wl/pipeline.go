@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Pipeline is W5: workers take one message, or one of each of two partitions, and acknowledge it in the transaction that

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // poolSpread is over how many shares the tenant of G11 is spread, so that every broker has some of them.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Queue is W2: two groups consume what producers push, half of the consumers from any partition and half from one they

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // Retention is W8: three queues from which messages vanish, by their age, when all groups have them, and when they have

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // credential is one that will be revoked.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // countingPipeline is W5b: a pipeline whose transactions also count their outputs with incr, and schedule or cancel a timer.

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // Stage is where the threads of a run play: whom they may ask, from which seed, and how far the run has come.

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // timers is W10: clients schedule timers, then replace, cancel and peek at them, often just as they fall due.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // loot is what a tenant's clients have seen of its own ids, for others to try.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // workerGroup consumes every sourceQueue.

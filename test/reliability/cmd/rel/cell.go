@@ -16,11 +16,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/check"
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
-	"github.com/queengate/queengate/deploy/rel/nem"
-	"github.com/queengate/queengate/deploy/rel/wl"
+	"github.com/queengate/queengate/test/reliability/check"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
+	"github.com/queengate/queengate/test/reliability/nem"
+	"github.com/queengate/queengate/test/reliability/wl"
 )
 
 // cell is one run: workloads under nemeses on a lab, from a seed.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/go-json-experiment/json"
 
-	"github.com/queengate/queengate/deploy/rel/check"
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/wl"
+	"github.com/queengate/queengate/test/reliability/check"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/wl"
 )
 
 const gateUsage = "[-seed N] [-part ci]    the workloads of gateways: fleets of three and eight, exact, leased and local, and a pool of brokers"

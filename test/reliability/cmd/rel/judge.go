@@ -7,7 +7,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/check"
+	"github.com/queengate/queengate/test/reliability/check"
 )
 
 const judgeUsage = "[-run ID] [-strict=false] [-search 20s] DIR    judge a stored run again"

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/check"
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/check"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 func TestExitCodesOfJudge(t *testing.T) {

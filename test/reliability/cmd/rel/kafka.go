@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/internal/kafka"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/internal/kafka"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 const kafkaUsage = "[-rounds N] [-seed N]    Kafka clients through HAProxy and three gateways, with kills and rebalances"

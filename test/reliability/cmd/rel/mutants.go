@@ -12,9 +12,9 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/check"
-	"github.com/queengate/queengate/deploy/rel/lab"
-	"github.com/queengate/queengate/deploy/rel/mutant"
+	"github.com/queengate/queengate/test/reliability/check"
+	"github.com/queengate/queengate/test/reliability/lab"
+	"github.com/queengate/queengate/test/reliability/mutant"
 )
 
 const mutantsUsage = "[-only PATTERN] [-by tests|runs|all] [-since COMMIT] [-seed N] [-list] [-v]" +

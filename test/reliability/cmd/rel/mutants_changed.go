@@ -15,7 +15,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/queengate/queengate/deploy/rel/mutant"
+	"github.com/queengate/queengate/test/reliability/mutant"
 )
 
 const mutantFolder = "test/reliability/mutant"

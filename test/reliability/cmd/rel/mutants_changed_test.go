@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/mutant"
+	"github.com/queengate/queengate/test/reliability/mutant"
 )
 
 func TestOnlyChangedChecksOfMutantsRun(t *testing.T) {

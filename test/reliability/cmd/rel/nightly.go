@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/check"
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
-	"github.com/queengate/queengate/deploy/rel/nem"
+	"github.com/queengate/queengate/test/reliability/check"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
+	"github.com/queengate/queengate/test/reliability/nem"
 )
 
 // stateFile records the finished cells of a night, one per line: name, seed, verdict. A cell's last line counts.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/queengate/queengate/deploy/rel/check"
+	"github.com/queengate/queengate/test/reliability/check"
 )
 
 func TestANightThatWasBrokenOffGoesOn(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/internal/recovery"
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/internal/recovery"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 const recoveryUsage = "[-faults A,B] [-parallel N] [-baseline DIR]    what each fault costs clients, and how soon service is normal again"

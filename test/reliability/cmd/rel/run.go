@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/check"
-	"github.com/queengate/queengate/deploy/rel/hist"
-	"github.com/queengate/queengate/deploy/rel/lab"
-	"github.com/queengate/queengate/deploy/rel/nem"
+	"github.com/queengate/queengate/test/reliability/check"
+	"github.com/queengate/queengate/test/reliability/hist"
+	"github.com/queengate/queengate/test/reliability/lab"
+	"github.com/queengate/queengate/test/reliability/nem"
 )
 
 const runUsage = "[-seed N] [-workloads W1,...] [-nemeses N1,...] [-nightly]    put a system up, load and break it, judge"

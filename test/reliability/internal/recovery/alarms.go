@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/queengate/queengate/deploy/rel/hist"
+	"github.com/queengate/queengate/test/reliability/hist"
 )
 
 // alarm is a way in which the service claims that data was lost or restored. No fault loses a commit, so every such claim is false.

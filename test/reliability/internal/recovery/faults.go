@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // Fault is one row of the report. No fault may cause a violation or an alarm.

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // maintenance lists the planned work on databases that the manual describes.

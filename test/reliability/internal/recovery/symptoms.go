@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/queengate/queengate/deploy/rel/lab"
+	"github.com/queengate/queengate/test/reliability/lab"
 )
 
 // Symptoms of abnormal service that faults or figures refer to.
