@@ -22,20 +22,6 @@ var static embed.FS
 
 var embedded = &webfiles.Files{FS: static}
 
-// movedPages maps the released addresses of pages to their present ones. A target has no fragment, because that would replace
-// the section that the reader's link names.
-var movedPages = map[string]string{
-	"guides/console-api":     "reference/console-api",
-	"guides/findings":        "reference/findings",
-	"guides/message-headers": "guides/produce",
-	"guides/queen-sdks":      "reference/queen-compatibility",
-	"guides/refusals":        "guides/handle-limits",
-	"guides/sdks":            "reference/sdks",
-	"guides/timers":          "guides/delayed-jobs",
-	"guides/trace-events":    "guides/job-tracing",
-	"guides/usage":           "guides/plans-and-billing",
-}
-
 // Built reports whether the binary contains the manual.
 func Built() bool {
 	_, err := fs.Stat(static, folder+"index.html")
@@ -54,11 +40,6 @@ type handler struct {
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, ok := webfiles.Begin(w, r, Prefix)
 	if !ok {
-		return
-	}
-	if target, moved := movedPages[strings.TrimSuffix(name, "/")]; moved {
-		// A permanent redirect would outlast a rollback in browsers.
-		http.Redirect(w, r, Prefix+target, http.StatusFound)
 		return
 	}
 	switch {

@@ -33,8 +33,6 @@ func TestRouting(t *testing.T) {
 		{built, "GET", "/docs", 302, `"/docs/"`, "no-cache"},
 		{built, "GET", "/docs/guides/produce", 200, "the guide", "no-cache"},
 		{built, "GET", "/docs/guides/produce/", 200, "the guide", "no-cache"},
-		{built, "GET", "/docs/guides/message-headers", 302, `"/docs/guides/produce"`, "no-cache"},
-		{built, "GET", "/docs/guides/sdks/", 302, `"/docs/reference/sdks"`, "no-cache"},
 		{built, "GET", "/docs/assets/search.json", 200, "[]", "immutable"},
 		{built, "GET", "/docs/assets/missing.json", 404, "no such page", "no-cache"},
 		{built, "GET", "/docs/assets/", 404, "no such page", "no-cache"},

@@ -15,9 +15,7 @@ const repositoryRoot = "../../"
 var (
 	markdownLink = regexp.MustCompile(`\]\(([^):\s]+)\)`)
 	heading      = regexp.MustCompile(`(?m)^#+ (.+)$`)
-	// anchorTags start a paragraph or list item, and keep the ids of sections that are gone.
-	anchorTags  = regexp.MustCompile(`(?m)^(?:- )?(?:<a id="[\w-]+"></a>)+`)
-	punctuation = regexp.MustCompile(`[^a-z0-9_ -]`)
+	punctuation  = regexp.MustCompile(`[^a-z0-9_ -]`)
 	// citation is a page that code or configuration names, outside a Go string that is only that name.
 	citation = regexp.MustCompile(`[\s(]([\w/-]+\.md(?:#[\w-]+)?)`)
 )
@@ -54,7 +52,7 @@ func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
 	for _, name := range sourceFiles(t) {
 		indexes := indexesOf[path.Dir(name)]
 		listed := slices.ContainsFunc(indexes, func(index string) bool { return slices.Contains(linkedFrom[name], index) })
-		if indexes != nil && path.Ext(name) == ".md" && path.Base(name) != "README.md" && !listed && afterMove(t, name) == name {
+		if indexes != nil && path.Ext(name) == ".md" && path.Base(name) != "README.md" && !listed {
 			t.Errorf("%s is not listed in %s", name, strings.Join(indexes, " or "))
 		}
 	}
@@ -77,7 +75,7 @@ func TestCitedPagesExist(t *testing.T) {
 	}
 }
 
-// resolves reports whether a path, and the heading or anchor that its fragment names, exist.
+// resolves reports whether a path, and the heading that its fragment names, exist.
 func resolves(t *testing.T, target string) bool {
 	name, fragment, _ := strings.Cut(target, "#")
 	if _, err := os.Stat(repositoryRoot + name); err != nil {
@@ -87,19 +85,15 @@ func resolves(t *testing.T, target string) bool {
 }
 
 func hasID(page, id string) bool {
-	anchors := strings.Join(anchorTags.FindAllString(page, -1), "")
-	if strings.Contains(anchors, `"`+id+`"`) {
-		return true
-	}
 	return slices.ContainsFunc(heading.FindAllStringSubmatch(page, -1), func(m []string) bool {
 		return strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == id
 	})
 }
 
-func TestHeadingsAndAnchorsHaveIDs(t *testing.T) {
+func TestHeadingsHaveIDs(t *testing.T) {
 	t.Parallel()
-	const page = "## A plan's default\n\n" + `<a id="one"></a><a id="two"></a>Text about ` + "`" + `<a id="quoted"></a>` + "`"
-	for id, want := range map[string]bool{"a-plans-default": true, "one": true, "two": true, "quoted": false, "on": false} {
+	const page = "## A plan's default\n\nOther text"
+	for id, want := range map[string]bool{"a-plans-default": true, "a-plans": false, "other-text": false} {
 		if got := hasID(page, id); got != want {
 			t.Errorf("%s: got %v, want %v", id, got, want)
 		}

@@ -65,19 +65,6 @@ test('every link, anchor and asset of the manual exists on the gateway', async (
   );
 });
 
-test('a link to a section of a moved page reaches that section', async ({ page }) => {
-  await page.goto('/docs/guides/sdks#shutdown');
-  await expect(page).toHaveURL('/docs/reference/sdks#shutdown');
-  await expect(page.locator(':target')).toContainText('Shutdown');
-});
-
-test('a link to a section that is gone reaches the paragraph that replaces it', async ({ page }) => {
-  await page.goto('/docs/guides/kafka#batches-that-are-stored-in-parts');
-  const paragraph = page.locator('p:has(:target)');
-  await expect(paragraph).toHaveText(/^A batch is stored whole/);
-  await expect(paragraph).toBeInViewport();
-});
-
 test('a reader chooses a language and a theme, copies an example and searches', async ({ visitor, server }) => {
   const { page, main, sidebar, dialog } = visitor;
   const requested: string[] = [];

@@ -11,10 +11,7 @@ export type Sources = Map<string, string>;
 
 const comment = /^<!--[^]*?-->\n*/;
 
-/** An empty element that keeps the id of a section that is gone. */
-export const anchorTag = /^<a id="([\w-]+)"><\/a>/;
-
-// Raw HTML other than comments and anchors is not recognized, so it is escaped like any text. Bare addresses stay text too.
+// Raw HTML other than comments is not recognized, so it is escaped like any text. Bare addresses stay text too.
 export const markdown = new Marked({
   tokenizer: {
     html(source) {
@@ -22,7 +19,7 @@ export const markdown = new Marked({
       return raw ? { type: 'html', raw, text: '', pre: false, block: true } : undefined;
     },
     tag(source) {
-      const raw = (comment.exec(source) ?? anchorTag.exec(source))?.[0];
+      const raw = comment.exec(source)?.[0];
       return raw ? { type: 'html', raw, text: '', inLink: false, inRawBlock: false, block: false } : undefined;
     },
     url: () => undefined,

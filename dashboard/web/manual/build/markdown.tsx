@@ -3,7 +3,7 @@ import type { MarkedToken, Token, Tokens } from 'marked';
 import { existsSync, readFileSync } from 'node:fs';
 import type { ComponentChildren } from 'preact';
 import { CodeBlock, groupLanguages, LanguageGroup, redefinesURL, WithAddress } from './code';
-import { anchorTag, docs, markdown, pageURL, plainText, resolve, type Sources } from './contents';
+import { docs, markdown, pageURL, plainText, resolve, type Sources } from './contents';
 import { Diagram } from './diagram';
 import { AnchoredHeading } from './layout';
 import { addAsset } from './output';
@@ -74,10 +74,8 @@ export function markdownPage(path: string, sources: Sources): Page {
             <WithAddress text={token.text} />
           </code>
         );
-      case 'html': {
-        const id = anchorTag.exec(token.raw)?.[1];
-        return id && <span id={id} />;
-      }
+      case 'html': // a comment
+        return null;
       case 'br':
       case 'hr':
         return <token.type />;
