@@ -133,11 +133,8 @@ func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 	if delay := g.DelayRefusal(c, 1e6, time.Hour, start); delay < time.Second || delay > fair.MaxRefusalDelay || g.BodyRefusalAllowed(c, start) {
 		t.Errorf("delay %v, want one to four seconds", delay)
 	}
-	if delay := g.ForbiddenPause(c, 10, start); delay != time.Second {
-		t.Errorf("a 403 is delayed by %v, want a second", delay)
-	}
-	if got := g.Status(t.Context(), c, start).Limits[limitRefusals].Refused.Count; got != 6 {
-		t.Errorf("%d delayed refusals are counted, want 6", got)
+	if got := g.Status(t.Context(), c, start).Limits[limitRefusals].Refused.Count; got != 5 {
+		t.Errorf("%d delayed refusals are counted, want 5", got)
 	}
 	if _, err := g.AskHead(c, nil, wire.CostMessages, start); err != nil {
 		t.Errorf("a request within the plan is refused: %v", err)

@@ -77,7 +77,7 @@ var (
 )
 
 func init() {
-	messages := func(a *Ask) int { return a.Messages - a.Prepaid }
+	messages := func(a *Ask) int { return a.Messages }
 	specs = [limitCount]limitSpec{
 		limitKeyRequests: {
 			name: plans.LimitKeyRequests, costs: all, redisKey: "req",
@@ -172,12 +172,6 @@ type Ask struct {
 	// batch above half the burst passes once the bucket holds that half. It may leave a debt of up to a minute of the rate.
 	// What a batch has beyond that delays only the next batch of such a size.
 	Overdraft bool
-	// LaterMessages and LaterBytes are the rest of a batch of which this is a part. The request passes only if the monthly and
-	// storage quotas have room for them too, but it takes nothing for them. Gateways no longer set these or Prepaid.
-	LaterMessages int
-	LaterBytes    int64
-	// Prepaid is how many of Messages earlier requests have taken from the message rates. It must be less than Messages.
-	Prepaid int
 	// Continues marks a waiting request that continues a long poll which has been charged. It takes nothing from the request
 	// rates. Without Wait it has no effect.
 	Continues bool

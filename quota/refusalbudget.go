@@ -33,17 +33,3 @@ func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
 	defer l.mu.Unlock()
 	return !l.acc.refusals.InDebt(now)
 }
-
-// ForbiddenPause returns how long to delay a 403 for a body of the given size, at most a second.
-//
-// Deprecated: Use DelayRefusal, which covers every refusal.
-func (g *Gate) ForbiddenPause(c *plans.Cluster, bodyBytes int64, now time.Time) time.Duration {
-	return g.DelayRefusal(c, fair.RefusalCost(bodyBytes), time.Second, now)
-}
-
-// BodyRefused charges the budget of refusals for a body that the caller has refused.
-//
-// Deprecated: Use DelayRefusal, which covers every refusal.
-func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
-	g.DelayRefusal(c, fair.RefusalCost(0)+fair.ConnectionCost, 0, now)
-}

@@ -277,7 +277,7 @@ func checkStorage(d *decision) (checkResult, float64) {
 	}
 	most := *d.acc.limits.MaxRetainedBytes
 	used := d.acc.storage.Total(d.acc.gateways) + d.ask.PayloadBytes
-	if d.acc.storage.Full(most, d.acc.gateways) || d.mustFitStorage() && used+d.ask.LaterBytes > most {
+	if d.acc.storage.Full(most, d.acc.gateways) || d.mustFitStorage() && used > most {
 		return over, 0
 	}
 	return fits, left(most, used)
@@ -285,7 +285,7 @@ func checkStorage(d *decision) (checkResult, float64) {
 
 // mustFitStorage reports whether the storage quota needs room for the whole request. Smaller requests pass until it is full.
 func (d *decision) mustFitStorage() bool {
-	return d.ask.LaterBytes > 0 || d.excess(limitKeyMessages)+d.excess(limitMessages) > 0
+	return d.excess(limitKeyMessages)+d.excess(limitMessages) > 0
 }
 
 func refuseStorage(d *decision) *wire.Error {
@@ -297,7 +297,7 @@ func refuseStorage(d *decision) *wire.Error {
 	case d.acc.storage.Blocked:
 		e.Detail += fmt.Sprintf("; pushes resume at %d", limit.ReleaseLevel(most))
 	case d.mustFitStorage():
-		e.Detail += fmt.Sprintf("; the batch has %d", d.ask.PayloadBytes+d.ask.LaterBytes)
+		e.Detail += fmt.Sprintf("; the batch has %d", d.ask.PayloadBytes)
 	}
 	e.Detail += "; " + remedy(plans.LimitStorage, most)
 	e.Limit = &wire.Limit{Name: plans.LimitStorage, Limit: float64(most), Used: float64(used), Unit: "bytes"}
@@ -315,7 +315,7 @@ func checkMonth(d *decision) (checkResult, float64) {
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages
 	m.Roll(d.now, d.acc.limits.Zone)
 	used := m.Used(d.acc.gateways) + int64(d.ask.Messages)
-	if used+int64(d.ask.LaterMessages) > most {
+	if used > most {
 		return over, 0
 	}
 	return fits, left(most, used)
@@ -323,7 +323,7 @@ func checkMonth(d *decision) (checkResult, float64) {
 
 func refuseMonth(d *decision) *wire.Error {
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages
-	used, messages := m.Used(d.acc.gateways), d.ask.Messages+d.ask.LaterMessages
+	used, messages := m.Used(d.acc.gateways), d.ask.Messages
 	e := quotaExceeded(plans.LimitMonth, "messages", most, used,
 		"%d of the month's %d messages are used; the request has %d", used, most, messages)
 	if int64(messages) <= most {

@@ -7,25 +7,15 @@ local EXCESS_GATEWAY = -1 -- the same for the excess
 local function share_from_lease(b, lease)
   local share = read_share(lease.sequence, 0)
   b.share, share.expires = share, lease.expires
-  if b.level ~= share.bucket_level or b.at ~= share.bucket_at then
-    -- A 0.4.0 gateway has saved the bucket. Unless it was in debt all along, that gateway may have spent the share's tokens.
-    refill_share(b, b.at - share.bucket_at)
-    if share.bucket_level + growth(b.per_second, b.at - share.bucket_at, 0) > 0 then
-      share.level = min(share.level, max(0, b.level) + lease.tokens)
-    end
-    b.dirty = true
-  end
-  b.level = b.level + lease.tokens
+  b.level = b.level + lease.tokens -- gateways of 0.10.0 move one token of a request share into its lease
   refill_share(b, now - b.at)
 end
 
--- share_to_lease is the reverse. The lease of a request share takes one token, so that 0.4.0 leaves room for a push.
+-- share_to_lease is the reverse.
 local function share_to_lease(b)
   local share = b.share
-  local tokens = is_message_share(b, share.capacity) and 0 or TOKEN
-  b.level = b.level - tokens
   share.bucket_level, share.bucket_at = b.level, b.at
-  return {gateway = SHARE_GATEWAY, tokens = tokens, expires = share.expires, sequence = append_share(nil, share)}
+  return {gateway = SHARE_GATEWAY, tokens = 0, expires = share.expires, sequence = append_share(nil, share)}
 end
 
 -- load_bucket returns a bucket as of now. A new one is full.

@@ -18,7 +18,7 @@ type storedBucket struct {
 }
 
 // storedLease holds the tokens that a gateway has taken in advance. The lease of gateway -1 has no tokens, and its Sequence is
-// limit.Bucket.Excess. Releases before 0.9.0 preserve it.
+// limit.Bucket.Excess.
 type storedLease struct {
 	Gateway  int64
 	Tokens   int64
@@ -26,13 +26,12 @@ type storedLease struct {
 	Sequence int64 // of its last renewal
 }
 
-// storedShare is an open producers' share. Release 0.4.0 has no shares but preserves leases, so the share is stored as a
-// lease of gateway 0, with this array in place of its Sequence.
+// storedShare is an open producers' share. It is stored as a lease of gateway 0, with this array in place of its Sequence.
 type storedShare struct {
 	Level, Remainder int64
 	Capacity         int64
 
-	BucketLevel, BucketAt int64 // as saved with the share; they differ from the bucket's once 0.4.0 has changed it
+	BucketLevel, BucketAt int64 // copies of the bucket's, which only gateways of 0.10.0 read
 }
 
 // storedReservation is one gateway's reservation of a quota. quotas.lua describes the hash that holds the list.

@@ -7,7 +7,7 @@ import (
 
 // An update carries one gateway's changes to the others. It is a Usage followed by tickets, each field little-endian and
 // in the order of its declaration. A ticket has one amount per rate, and its times are relative to the update's.
-// Repeated and Early share the last byte, in which release 0.3.0 reads any value but zero as Repeated.
+// Repeated and Early share the last byte: it is 1 + Early for a repeated request, and otherwise 0.
 
 // HasUpdate reports whether there are changes that other gateways need soon.
 func (w *List) HasUpdate() bool { return len(w.unsent) > 0 || w.unsentUsage.Delivered > 0 }
