@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"slices"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -141,31 +140,14 @@ func (ex *exchange) onlyReads() bool {
 	return ex.route.Method == fasthttp.MethodGet && !ex.pops() || ex.route.Op == wire.OpFetch || ex.route.Op == wire.OpPartitionsChanged
 }
 
-// nextBroker returns the broker for the next attempt, or nil if there is none. It skips a broker that would ignore an
-// option of a push, which uses up an attempt.
+// nextBroker returns the broker for the next attempt, or nil if there is none. It prefers a healthy one that has not been tried.
 func (call *brokerCall) nextBroker(key uint64) *upstream.Broker {
-	for len(call.tried) < maxBrokerAttempts {
-		b := call.pickBroker(key)
-		if b == nil {
-			return nil
-		}
-		err := checkPushOptions(&call.conn.ex, b)
-		if err == nil {
-			return b
-		}
-		if slices.Contains(call.tried, b) {
-			return nil
-		}
-		call.tried, call.lastErr = append(call.tried, b), err
+	if len(call.tried) >= maxBrokerAttempts {
+		return nil
 	}
-	return nil
-}
-
-// pickBroker prefers a healthy broker that has not been tried.
-func (call *brokerCall) pickBroker(key uint64) *upstream.Broker {
 	need := upstream.NeedReady
 	if call.conn.ex.route.Op == wire.OpPush {
-		if len(call.conn.ex.query) > 0 || call.conn.ex.idOptions { // it may not be spooled, so a broker without its database would refuse it
+		if len(call.conn.ex.query) > 0 || call.conn.ex.dedupUntil { // it may not be spooled, so a broker without its database would refuse it
 			if b := call.pool.Pick(key, need, call.tried); b != nil {
 				return b
 			}
@@ -183,17 +165,6 @@ func (call *brokerCall) pickBroker(key uint64) *upstream.Broker {
 	return nil
 }
 
-// checkPushOptions keeps a push with dedupUntil, replace or spool=false from a broker that would ignore the option.
-func checkPushOptions(ex *exchange, b *upstream.Broker) error {
-	if ex.idOptions {
-		return b.CheckIDOptions()
-	}
-	if ex.route.Op != wire.OpPush || len(ex.query) == 0 {
-		return nil
-	}
-	return b.CheckSpoolOption()
-}
-
 // recordFailure records a failed attempt that had no effect: nothing was sent, or the request is a read.
 func (call *brokerCall) recordFailure(b *upstream.Broker, progress upstream.Progress, err error) {
 	call.gateway.metrics.upstreamErrors.WithLabelValues(faultKind(progress, err)).Inc()
@@ -208,9 +179,6 @@ func (call *brokerCall) errNoBrokerLeft() *wire.Error {
 	}
 	e := wire.Wrap(wire.BrokerUnavailable, call.lastErr)
 	e.RetryAfter, e.Detail = unavailableRetry, string(call.pool.DatabaseFault())
-	if call.lastErr == upstream.ErrAlwaysSpools || call.lastErr == upstream.ErrNoIDOptions {
-		e.Detail = call.lastErr.Error()
-	}
 	return e
 }
 

@@ -147,8 +147,7 @@ func (cs *Cells) Seed(ctx context.Context, c *plans.Cluster, each func(quota.Pai
 	}
 }
 
-// IdlePartitions counts the idle partitions of the cluster's queues that have more than over partitions. An older broker
-// reports none.
+// IdlePartitions counts the idle partitions of the cluster's queues that have more than over partitions.
 func (cs *Cells) IdlePartitions(ctx context.Context, c *plans.Cluster, over int64) (map[string]int64, error) {
 	var page wire.NamesPage
 	err := cs.call(ctx, c.Cell, c, "GET", fmt.Sprintf("/internal/v1/tenants/%s/names?limit=2&idle_over=%d", c.BrokerTenant, over), nil, &page)
@@ -224,9 +223,6 @@ func (cs *Cells) Levels(ctx context.Context, cell string, tenants []uuid.UUID, e
 		for i, b := range brokers {
 			asking.Go(func() {
 				errs[i] = cs.callBroker(ctx, b, &p.Self, "POST", usagePath, body, &answers[i])
-				if errs[i] == nil && answers[i].Levels == nil {
-					errs[i] = fmt.Errorf("broker %s is too old to report levels", b.Address)
-				}
 			})
 		}
 		asking.Wait()

@@ -92,35 +92,12 @@ func TestResponsesCloseTheirConnectionDuringTheDrainDelay(t *testing.T) {
 	}
 }
 
-func TestSpoolFalseIsNotSentToAnOlderBroker(t *testing.T) {
+func TestAnInvalidSpoolOptionIsNotForwarded(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{}) // its broker does not announce the option
-	for query, status := range map[string]int{"spool=false": 503, "spool=no": 400} {
-		if r := w.ask(w.post("/api/v1/push?"+query, aPush)); r.StatusCode != status || r.outcome() != "none" || !strings.Contains(r.body, "spool") {
-			t.Errorf("%s: got %d %s", query, r.StatusCode, r.body)
-		}
-	}
-	if n := len(w.broker.seen); n != 0 {
-		t.Errorf("%d pushes were forwarded", n)
-	}
-	if r := w.ask(w.post("/api/v1/push?spool=true", aPush)); r.StatusCode != 201 {
-		t.Errorf("spool=true: got %d %s", r.StatusCode, r.body)
-	}
-}
-
-func TestOptionsForIDsAreNotSentToAnOlderBroker(t *testing.T) {
-	t.Parallel()
-	w := setup(t, options{facts: (*world).enableFeatures})
-	w.broker.current.Store(true) // as 0.6.0, it announces only spool=false
-	const item = `{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"started"}`
-	for path, body := range map[string]string{
-		"push":        `{"items":[` + item + `]}`,
-		"transaction": `{"operations":[{"type":"push","items":[` + item + `]}]}`,
-		"timers":      `[{"op":"push","queue":"q","txn":"x","payload":"MQ==","delayMs":1,"replace":true}]`,
-	} {
-		if r := w.ask(w.post("/api/v1/"+path, body)); r.StatusCode != 503 || !strings.Contains(r.body, "upgrade the cell") || len(w.broker.seen) > 0 {
-			t.Errorf("%s: got %d %s", path, r.StatusCode, r.body)
-		}
+	w := setup(t, options{})
+	r := w.ask(w.post("/api/v1/push?spool=no", aPush))
+	if r.StatusCode != 400 || r.outcome() != "none" || !strings.Contains(r.body, "spool") || len(w.broker.seen) != 0 {
+		t.Errorf("got %d %s, and %d pushes were forwarded", r.StatusCode, r.body, len(w.broker.seen))
 	}
 }
 

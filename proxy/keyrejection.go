@@ -12,7 +12,7 @@ func (call *brokerCall) retryAfterRejection(b *upstream.Broker, a *upstream.Resp
 	if a.Status() != fasthttp.StatusUnauthorized || len(call.tried)+1 >= maxBrokerAttempts {
 		return false
 	}
-	if next := call.pickBroker(key); next == nil || next.RejectsKey() {
+	if next := call.nextBroker(key); next == nil || next.RejectsKey() {
 		return false
 	}
 	call.tried, call.lastErr = append(call.tried, b), b.Rejection()

@@ -39,7 +39,7 @@ func (m *pushCounter) take(i int, item wire.PushItem) error {
 	if i == 0 {
 		m.ex.routeByQueue(item.Queue)
 	}
-	m.ex.idOptions = m.ex.idOptions || item.DedupUntil != ""
+	m.ex.dedupUntil = m.ex.dedupUntil || item.DedupUntil != ""
 	count(&m.ask, &m.pairs, i, &item)
 	return nil
 }
@@ -107,7 +107,6 @@ func measureTransaction(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, er
 	countKV(ex, &ask, tx.KV)
 	var pairs pairSet
 	for i := range tx.Pushes {
-		ex.idOptions = ex.idOptions || tx.Pushes[i].DedupUntil != ""
 		count(&ask, &pairs, i, &tx.Pushes[i].PushItem)
 	}
 	countTimers(ex, &ask, &pairs, tx.Timers)
@@ -200,7 +199,6 @@ func countTimers(ex *exchange, ask *quota.Ask, pairs *pairSet, ops []wire.TimerO
 		if !ops[i].Cancel {
 			ex.require(wire.FeatureTimers, wire.FlowPush, wire.ClassProduce)
 			ask.Cost = wire.CostMessages
-			ex.idOptions = ex.idOptions || ops[i].DedupUntil != "" || ops[i].Replace
 			ex.timerDelay = max(ex.timerDelay, ops[i].Delay)
 			count(ask, pairs, i, &ops[i].PushItem)
 		}

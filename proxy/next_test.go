@@ -65,7 +65,7 @@ func TestAnAcksResultOutlivesItsPop(t *testing.T) {
 		pops float64
 	}{
 		"ready":            {bothFilled, nil, bothFilled, 1},
-		"older broker":     {ackResult, nil, ackResult, 0},
+		"without a pop":    {ackResult, nil, ackResult, 0},
 		"after a wait":     {bothEmpty, responding(200, aBatch), bothFilled, 1},
 		"streamed":         {bothEmpty, responding(200, aBatch+padding), bothFilled + padding, 1},
 		"refused by it":    {bothEmpty, responding(403, `{"code":"quota_exceeded"}`), ackResult, 1},

@@ -52,7 +52,7 @@ func (cs *Cells) brokerHealth(ctx context.Context, b *upstream.Broker) wire.Brok
 	var spool struct {
 		Pending, Failed *int64
 		DBHealthy       bool
-		Problem         string // absent from older brokers
+		Problem         string
 	}
 	err := cs.callBroker(ctx, b, &b.Pool.Self, "GET", "/api/v1/status/buffers", nil, &spool)
 	h := wire.BrokerHealth{
@@ -84,7 +84,7 @@ func (cs *Cells) Database(ctx context.Context, cell string) (wire.CellDatabase, 
 			Name       string
 			TotalBytes int64
 		}
-		PurgeOverdueSeconds map[string]*int64 // absent from older brokers
+		PurgeOverdueSeconds map[string]*int64
 	}
 	err := cs.call(ctx, cell, nil, "GET", "/api/v1/analytics/postgres-stats", nil, &stats)
 	db := wire.CellDatabase{Bytes: stats.DatabaseBytes}
@@ -122,7 +122,7 @@ func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellM
 	var now struct {
 		Push   *bool                `json:"maintenanceMode"`
 		Pop    *bool                `json:"popMaintenanceMode"`
-		Paused wire.CellMaintenance `json:"pausedFeatures"` // absent from older brokers
+		Paused wire.CellMaintenance `json:"pausedFeatures"`
 	}
 	err := cs.call(ctx, cell, nil, "GET", system+"maintenance", nil, &now)
 	now.Paused.Push, now.Paused.Pop, now.Paused.Problem = now.Push, now.Pop, string(cs.databaseFault(cell))

@@ -118,18 +118,33 @@ func TestACellsBrokersFollowTheSnapshot(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "the connections to a broker that is gone", func() bool { return brokers[1].conns.Load() == 0 })
 }
 
-func TestSpoolFalsePrefersAReadyBroker(t *testing.T) {
+// unspoolablePushes has the path and body of each kind of push that a broker does not spool.
+var unspoolablePushes = map[string]string{
+	"/api/v1/push?spool=false": aPush,
+	"/api/v1/push":             `{"items":[{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"started"}]}`,
+}
+
+func TestAnUnspoolablePushPrefersAReadyBroker(t *testing.T) {
 	t.Parallel()
-	w, brokers := crew(t, 2, nil, nil)
-	for _, b := range brokers {
-		b.current.Store(true)
+	for path, body := range unspoolablePushes {
+		w, brokers := crew(t, 2, nil, nil)
+		for i, b := range brokers { // once neither is ready, the tenant's own broker gives the reason
+			b.unready.Store(true)
+			testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !w.standingOf(b.address).Available(upstream.NeedReady) })
+			w.ask(w.post(path, body))
+			if len(brokers[1-i].seen) != 1 {
+				t.Fatalf("%s: with %d unready brokers, broker %d did not get the push", path, i+1, 1-i)
+			}
+		}
 	}
-	for i, b := range brokers { // once neither is ready, the tenant's own broker gives the reason
-		b.unready.Store(true)
-		testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !w.standingOf(b.address).Available(upstream.NeedReady) })
-		w.ask(w.post("/api/v1/push?spool=false", aPush))
-		if len(brokers[1-i].seen) != 1 {
-			t.Fatalf("with %d unready brokers, broker %d did not get the push", i+1, 1-i)
+}
+
+func TestAnUnspoolablePushToAnUnreachableBrokerHasNoEffect(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{address: refusing(t)})
+	for path, body := range unspoolablePushes {
+		if r := w.ask(w.post(path, body)); r.StatusCode != 503 || r.outcome() != "none" {
+			t.Errorf("%s: got %d %s", path, r.StatusCode, r.body)
 		}
 	}
 }

@@ -66,8 +66,8 @@ func (m *storageMonitor) due(ctx context.Context, cell string, recent cellCluste
 	newWriters := m.filter.remove(cell, recent.writers)
 	listing, cancel := context.WithTimeout(ctx, m.interval/4) // leaves time to measure without the list
 	defer cancel()
-	changed, supported := m.filter.changed(listing, m.cells, cell, recent.readers, now.Truncate(remeasureInterval))
-	if !supported {
+	changed, listed := m.filter.changed(listing, m.cells, cell, recent.readers, now.Truncate(remeasureInterval))
+	if !listed {
 		recent.writers, changed = append(recent.writers, changed...), nil
 	}
 	ids, since := m.gate.UsageDuty(ctx, cell, appendIDs(nil, recent.writers), m.interval)

@@ -63,8 +63,8 @@ type measuredClusters struct {
 }
 
 // changed returns the readers that must be measured: all of them once per period, and otherwise those whose storage or storage
-// limit has changed. supported is false if the cell cannot list changes. The caller calls reset if its measurement fails.
-func (f *changeFilter) changed(ctx context.Context, cells *Cells, cell string, readers []*plans.Cluster, period time.Time) (due []*plans.Cluster, supported bool) {
+// limit has changed. listed is false if the cell did not list its changes. The caller calls reset if its measurement fails.
+func (f *changeFilter) changed(ctx context.Context, cells *Cells, cell string, readers []*plans.Cluster, period time.Time) (due []*plans.Cluster, listed bool) {
 	last, _ := f.cells.LoadAndDelete(cell)
 	if len(readers) == 0 {
 		return nil, true
@@ -74,7 +74,7 @@ func (f *changeFilter) changed(ctx context.Context, cells *Cells, cell string, r
 		m = &measuredClusters{period: period, byTenant: make(map[uuid.UUID]*plans.Cluster, len(readers))}
 	}
 	changes, err := cells.StorageChanges(ctx, cell, m.cursor)
-	if err != nil || changes.Next == (usagewire.Cursor{}) {
+	if err != nil {
 		return readers, false
 	}
 	if m.cursor = changes.Next; !changes.Complete {

@@ -231,7 +231,6 @@ type scripted struct {
 	address string
 	seen    chan seen
 	unready atomic.Bool
-	current atomic.Bool  // announces that it honours spool=false
 	dead    atomic.Bool  // says so
 	silent  atomic.Bool  // to its probes
 	wary    atomic.Bool  // believes no gateway's key
@@ -278,9 +277,6 @@ func scriptedOn(t testing.TB, ln net.Listener, handler fasthttp.RequestHandler) 
 			switch string(ctx.Path()) {
 			case "/livez":
 				b.probed.livez.Store(true)
-				if b.current.Load() {
-					ctx.Response.Header.Set(wire.HeaderSpoolOption, "true")
-				}
 				if b.dead.Load() {
 					ctx.SetStatusCode(503)
 				}

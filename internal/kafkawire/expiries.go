@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/internal/epoch"
 )
 
-// ExpiriesRequest makes a cell's usage route list expired groups instead of usage. Brokers up to 0.4.0 list none.
+// ExpiriesRequest makes a cell's usage route list expired groups instead of usage.
 type ExpiriesRequest struct {
 	Expiries    bool        `json:"expiries"`
 	Reported    []uuid.UUID `json:"reported,omitzero"`    // expiries and epochs that are in the audit log

@@ -105,7 +105,8 @@ func ProduceError(e *wire.Error) *kerr.Error {
 	return kerr.InvalidRecord
 }
 
-// Temporary reports whether repeating the request may succeed. A broker of an earlier release lacks the routes.
+// Temporary reports whether repeating the request may succeed. A broker lacks the Kafka routes while it is
+// not configured for a gateway, which the operator can correct.
 func Temporary(e *wire.Error) bool { return e.Code.Retry() != wire.Never || e.Code == wire.NoSuchRoute }
 
 // Denied reports whether the credential, rather than a limit of the plan, caused a refusal.

@@ -52,8 +52,8 @@ var (
 	GroupTopics     = route("group-topics")      // a group's name; responds with the topics in which it has offsets
 )
 
-// WithPolicy has the routes that replace CreateTopic and AlterTopic if a change sets Compact or CompactDelete. A broker of 0.8.0
-// would ignore that field, and lacks these routes.
+// WithPolicy has the routes that gateways of 0.10.0 call instead of CreateTopic and AlterTopic if a change sets Compact or
+// CompactDelete. Brokers serve both forms alike.
 var WithPolicy = map[*wire.Route]*wire.Route{CreateTopic: route("create-topic-with-policy"), AlterTopic: route("alter-topic-with-policy")}
 
 // The values of cleanup.policy as they are stored. The default, delete, is stored as "".

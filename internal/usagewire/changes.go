@@ -14,7 +14,7 @@ type ChangesRequest struct {
 	ChangedSince *Cursor `json:"changed_since"`
 }
 
-// Changes lists the tenants whose retained bytes or KV bytes may have changed. Brokers before 0.6.0 set no field.
+// Changes lists the tenants whose retained bytes or KV bytes may have changed.
 type Changes struct {
 	Changed  []uuid.UUID `json:"changed"`
 	Complete bool        `json:"complete"` // if false, any tenant may have changed

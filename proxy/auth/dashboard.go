@@ -14,7 +14,7 @@ import (
 
 const (
 	dashboardIssuer = "urn:queengate:dashboard"
-	// scopedIssuer makes a gateway of 0.5.0 reject a token with a scope. It would ignore the claim and grant the admin role.
+	// scopedIssuer is the issuer with which gateways of 0.10.0 sign a token that has a scope.
 	scopedIssuer = "urn:queengate:scoped"
 )
 
@@ -40,13 +40,9 @@ type dashboardClaims struct {
 
 // Sign returns the token as a JWT.
 func (d DashboardToken) Sign(key ed25519.PrivateKey) (string, error) {
-	issuer := dashboardIssuer
-	if d.Scope != "" {
-		issuer = scopedIssuer
-	}
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, dashboardClaims{
 		RegisteredClaims: jwt.RegisteredClaims{
-			Issuer: issuer, Subject: d.User.String(), ID: uuid.NewString(), ExpiresAt: jwt.NewNumericDate(d.Expires),
+			Issuer: dashboardIssuer, Subject: d.User.String(), ID: uuid.NewString(), ExpiresAt: jwt.NewNumericDate(d.Expires),
 		},
 		Session: d.Session.String(), Issued: d.Issued, Cluster: d.Cluster, Scope: d.Scope,
 	})

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -43,7 +43,7 @@ func TestDashboardTokensNeedATrustedKeyAndExpire(t *testing.T) {
 	}
 }
 
-func TestScopedTokenHasNoRoleAndItsOwnIssuer(t *testing.T) {
+func TestScopedTokenHasNoRole(t *testing.T) {
 	t.Parallel()
 	public, key, _ := ed25519.GenerateKey(nil)
 	v, err := New(Config{})
@@ -56,12 +56,21 @@ func TestScopedTokenHasNoRoleAndItsOwnIssuer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if bearer.StatedIssuer(token) == "urn:queengate:dashboard" {
-		t.Error("a gateway of 0.5.0 would grant this token the admin role")
-	}
 	p, err := v.Verify(snap, Request{Authorization: []byte("Bearer " + token), Now: now})
 	if err != nil || p.Scope != wire.TokenScopeConfiguration || SeesPayloads(snap, &p, cluster) {
 		t.Fatalf("got %+v, %v", p, err)
+	}
+	var claims dashboardClaims
+	parsed, _, err := jwt.NewParser().ParseUnverified(token, &claims)
+	if err != nil {
+		t.Fatal(err)
+	}
+	claims.Issuer = "urn:queengate:scoped"
+	if token, err = parsed.SignedString(key); err != nil {
+		t.Fatal(err)
+	}
+	if old, err := v.Verify(snap, Request{Authorization: []byte("Bearer " + token), Now: now}); err != nil || old.Scope != p.Scope {
+		t.Errorf("as a gateway of 0.10.0 signs it: got %+v, %v", old, err)
 	}
 	for class := range grants {
 		if Allow(snap, &p, cluster, wire.Class(class)) == nil {

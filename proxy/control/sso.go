@@ -21,7 +21,6 @@ func ssoRoutes() []route {
 }
 
 const (
-	ssoFormat    = 78 // the data format of gateways that serve tenants' providers
 	googleIssuer = "https://accounts.google.com"
 	maxClaimText = 500 // bytes of a claim's name and value
 )
@@ -73,18 +72,15 @@ func prepareSSO(c *call) error {
 	if err := c.resolvePath(); err != nil {
 		return err
 	}
-	var included, supported bool
+	var included bool
 	err := c.db.QueryRow(c.ctx, `SELECT EXISTS (SELECT FROM queengate.sso_providers WHERE tenant_id = $1)
 			OR EXISTS (SELECT FROM queengate.clusters c JOIN queengate.plans p ON p.code = c.plan_code
-				WHERE c.tenant_id = $1 AND c.status <> 'deleting' AND p.features -> $2 = 'true'),
-		queengate.gateways_read($3)`, c.tenant, wire.FeatureSSO, ssoFormat).Scan(&included, &supported)
+				WHERE c.tenant_id = $1 AND c.status <> 'deleting' AND p.features -> $2 = 'true')`, c.tenant, wire.FeatureSSO).Scan(&included)
 	switch {
 	case err != nil:
 		return err
 	case !included:
 		return wire.Errorf(wire.FeatureGated, "no cluster of the organization has a plan that includes sso")
-	case !supported:
-		return wire.Errorf(wire.Conflict, "a gateway of an older release has run in the last 30 seconds; try again once the operator has upgraded all gateways")
 	case in.Issuer == googleIssuer && in.RequiredClaims["hd"] == "":
 		return badField("required_claims", "every Google account has this issuer, so require your domain in the claim hd")
 	}

@@ -8,20 +8,6 @@ import (
 	"github.com/queengate/queengate/internal/parse"
 )
 
-// accountFormat is the data format with encrypted TOTP secrets and normalized email addresses.
-const accountFormat = 31
-
-var errOldGateways = errors.New("a gateway of the previous release is still running")
-
-// requireCurrentGateways returns errOldGateways while a running gateway cannot read accountFormat.
-func (s *Service) requireCurrentGateways(ctx context.Context) error {
-	current, err := value[bool](ctx, s.db, `SELECT queengate.gateways_read($1)`, accountFormat)
-	if err == nil && !current {
-		return errOldGateways
-	}
-	return err
-}
-
 // converter brings the accounts that an earlier release, SQL or an older storage key has stored into today's form.
 type converter struct {
 	*Service
@@ -31,9 +17,6 @@ type converter struct {
 }
 
 func (c *converter) convert(ctx context.Context) error {
-	if err := c.requireCurrentGateways(ctx); err != nil {
-		return err
-	}
 	err := errors.Join(c.encryptSecrets(ctx), c.encryptClientSecrets(ctx), c.normalizeEmails(ctx))
 	c.firstPassDone = c.firstPassDone || err == nil
 	return err

@@ -1,7 +1,6 @@
 package login
 
 import (
-	"errors"
 	"slices"
 	"testing"
 
@@ -12,7 +11,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func TestTOTPSecretsAreEncryptedOnceOldGatewaysAreGone(t *testing.T) {
+func TestPlainTextTOTPSecretsAreReadAndEncrypted(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	const secret = "JBSWY3DPEHPK3PXP"
@@ -26,20 +25,21 @@ func TestTOTPSecretsAreEncryptedOnceOldGatewaysAreGone(t *testing.T) {
 		}
 		s.totpKeys, err = keyring.New("test", secrets...)
 		must(t, err)
-		if err := (&converter{Service: s}).convert(ctx); !errors.Is(err, errOldGateways) {
-			must(t, err)
-		}
+		must(t, (&converter{Service: s}).convert(ctx))
 		stored, err = s.db.account(ctx, "a@example.com")
 		must(t, err)
 		read, err = s.totpSecret(stored)
 		return stored, read, err
 	}
 	db := newStore(pool)
-	must(t, db.exec(ctx, `SELECT queengate.begin_totp(queengate.create_operator('a@example.com'), $1) FROM queengate.announce_gateway('old', 'none') FULL JOIN (SELECT) one ON true`, secret))
-	if stored, read, _ := start("first"); stored.TOTPSecret != secret || read != secret {
-		t.Fatalf("beside an old gateway: stored %+v, read %q", stored, read)
+	must(t, db.exec(ctx, `SELECT queengate.begin_totp(queengate.create_operator('a@example.com'), $1, NULL)`, secret))
+	plain, err := db.account(ctx, "a@example.com")
+	must(t, err)
+	if read, err := newService(t, pool).totpSecret(plain); plain.TOTPSecret != secret || read != secret {
+		t.Fatalf("before the conversion: stored %+v, read %q, %v", plain, read, err)
 	}
-	must(t, db.exec(ctx, `SELECT queengate.retire_gateway('old'), count(*) FROM queengate.announce_gateway('new', 'none', $1)`, accountFormat))
+	// A gateway that was killed before the upgrade has left its heartbeat.
+	must(t, db.exec(ctx, `SELECT count(*) FROM queengate.announce_gateway('old', 'none', 0)`))
 	for _, keys := range [][]string{{"first"}, {"first", "second"}, {"second", "first"}, {"second"}} {
 		if stored, read, err := start(keys...); stored.TOTPSecret != "" || read != secret {
 			t.Fatalf("keys %v: stored %+v, read %q, %v", keys, stored, read, err)

@@ -69,7 +69,7 @@ type account struct {
 	ID            uuid.UUID `json:"id"`
 	Email         string    `json:"email"`
 	PasswordHash  string    `json:"password_hash"`
-	TOTPSecret    string    `json:"totp_secret"` // plain text, while gateways of the previous release run
+	TOTPSecret    string    `json:"totp_secret"` // plain text as an earlier release stored it, until the converter encrypts it
 	TOTPEncrypted string    `json:"totp_encrypted"`
 	TOTPEnabled   bool      `json:"totp_enabled"`
 }

@@ -3,7 +3,6 @@ package login
 import (
 	"bytes"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"image/png"
 	"strings"
@@ -124,11 +123,6 @@ func (c *call) setupTOTP(in wire.TOTPSetup) (out wire.TOTPSecret, err error) {
 		return out, fmt.Errorf("draw a QR code: %w", err)
 	}
 	out = wire.TOTPSecret{Secret: key.Secret(), URI: key.URL(), QRCode: "data:image/png;base64," + base64.StdEncoding.EncodeToString(qr.Bytes())}
-	if err := c.requireCurrentGateways(c.ctx); errors.Is(err, errOldGateways) {
-		return out, c.execAs(a, `SELECT queengate.begin_totp($1, $2, NULL)`, a.ID, key.Secret())
-	} else if err != nil {
-		return out, err
-	}
 	return out, c.execAs(a, `SELECT queengate.begin_totp($1, NULL, $2)`, a.ID, c.encryptTOTP(a.ID, key.Secret()))
 }
 

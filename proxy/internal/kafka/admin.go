@@ -30,13 +30,7 @@ func (c *conn) changeTopic(route *wire.Route, change kafkawire.TopicChange, conf
 	if route == kafkawire.CreateTopic && !change.ValidateOnly {
 		call.Cost.Pairs = []quota.Pair{{Queue: change.Queue}}
 	}
-	if change.CleanupPolicy != nil && *change.CleanupPolicy != "" {
-		call.Route = kafkawire.WithPolicy[route]
-	}
 	r := c.doJSON(call, change, result)
-	if r != nil && r.Code == wire.NoSuchRoute {
-		return kerr.InvalidConfig.Code, new("cleanup.policy=compact needs brokers of 0.9.0 or newer; try again after the operator has upgraded them")
-	}
 	return r.adminError(conflict), r.message()
 }
 
@@ -144,7 +138,7 @@ func (c *conn) topicName(id [16]byte) (*string, int16) {
 	if r != nil {
 		return nil, r.adminError(kerr.InvalidRequest)
 	}
-	if i := slices.IndexFunc(all, func(t kafkawire.Topic) bool { return t.ID == id }); i >= 0 && id != [16]byte{} { // an earlier broker returns no ids
+	if i := slices.IndexFunc(all, func(t kafkawire.Topic) bool { return t.ID == id }); i >= 0 {
 		return &all[i].Name, 0
 	}
 	return nil, kerr.UnknownTopicID.Code

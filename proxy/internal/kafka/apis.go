@@ -49,7 +49,7 @@ func init() {
 		kmsg.ListGroups:     {0, 4, forwarded(kafkawire.ListGroups)},
 		kmsg.DescribeGroups: {0, 5, typed((*conn).describeGroups)},
 
-		kmsg.OffsetForLeaderEpoch: {2, 4, typed((*conn).epochEnds)},
+		kmsg.OffsetForLeaderEpoch: {2, 4, forwarded(kafkawire.EpochEnds)},
 
 		kmsg.CreateTopics:            {0, 7, typed((*conn).createTopics)},
 		kmsg.DeleteTopics:            {0, 6, typed((*conn).deleteTopics)},

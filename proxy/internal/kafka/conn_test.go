@@ -517,6 +517,22 @@ func TestANewConnectionStoresNothingBeforeTheClientRetries(t *testing.T) {
 	}
 }
 
+// A broker lacks the Kafka routes while it is not configured for a gateway.
+func TestNoPositionIsConfirmedWithoutTheBroker(t *testing.T) {
+	t.Parallel()
+	req := &kmsg.OffsetForLeaderEpochRequest{Version: 2, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{
+		{Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{LeaderEpoch: 1}}},
+	}}
+	responses := newScripted(&wire.Error{Code: wire.NoSuchRoute}).serve(t, login, frame(req))
+	resp := kmsg.OffsetForLeaderEpochResponse{Version: req.Version}
+	if err := resp.ReadFrom(responses[len(responses)-1]); err != nil {
+		t.Fatal(err)
+	}
+	if code := resp.Topics[0].Partitions[0].ErrorCode; code != kerr.NotLeaderForPartition.Code {
+		t.Errorf("got %v, want an error that clients retry", kerr.ErrorForCode(code))
+	}
+}
+
 func TestConnectionsEndOnWhatTheyCannotServe(t *testing.T) {
 	t.Parallel()
 	probe := frame(&kmsg.ApiVersionsRequest{})

@@ -1,12 +1,10 @@
 package kafka
 
 import (
-	"math"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/proxy/internal/capacity"
@@ -82,7 +80,7 @@ func (c *conn) nameTopics(req *kmsg.FetchRequest) *refusal {
 			return r
 		}
 		for _, t := range all {
-			if _, asked := names[t.ID]; asked && t.ID != [16]byte{} { // an earlier broker returns no ids
+			if _, asked := names[t.ID]; asked {
 				names[t.ID] = t.Name
 			}
 		}
@@ -98,25 +96,6 @@ func hasRecords(req *kmsg.FetchRequest, body []byte) bool {
 	empty := kafkawire.EmptyFetch(req, 0)
 	empty.SetVersion(req.Version)
 	return len(body) > len(empty.AppendTo(nil))
-}
-
-// epochEnds confirms every position if the broker is too old to know epochs. A client would not fetch until it has a response.
-func (c *conn) epochEnds(req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
-	ends, reserved, r := c.ask(kafkawire.EpochEnds, req)
-	defer reserved.Release()
-	if r == nil {
-		return ends
-	} else if r.Code.Status() != fasthttp.StatusNotFound {
-		return c.refuse(req, r)
-	}
-	resp := kafkawire.Failed(req, 0).(*kmsg.OffsetForLeaderEpochResponse)
-	for i, t := range req.Topics {
-		for j, p := range t.Partitions {
-			out := &resp.Topics[i].Partitions[j]
-			out.LeaderEpoch, out.EndOffset = p.LeaderEpoch, math.MaxInt64
-		}
-	}
-	return resp
 }
 
 func (c *conn) joinGroup(req *kmsg.JoinGroupRequest) kmsg.Response {

@@ -7,7 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/internal/kafkawire"
-	"github.com/queengate/queengate/wire"
 )
 
 // checkOffsets returns the response that refuses req if it would bring new topics into another team's group, and otherwise nil.
@@ -19,9 +18,6 @@ func (c *conn) checkOffsets(req kmsg.Request, group string, topics []string) kms
 	}
 	var committed []string
 	if r := c.doJSON(&Call{Route: kafkawire.GroupTopics}, group, &committed); r != nil {
-		if r.Code == wire.NoSuchRoute { // consumers must keep working with brokers up to 0.4.0
-			return nil
-		}
 		return c.refuse(req, r)
 	}
 	slices.Sort(committed)

@@ -122,7 +122,7 @@ func (c *conn) autoCreate(name string) (t kafkawire.Topic, code int16) {
 	call := &Call{Route: kafkawire.AutoCreateTopic, Target: name, Cost: quota.Ask{Pairs: []quota.Pair{{Queue: name}}}}
 	switch r := c.doJSON(call, kafkawire.TopicChange{Queue: name, Partitions: defaultPartitions}, &t); {
 	case r == nil:
-		t.Partitions = max(t.Partitions, defaultPartitions) // an earlier broker does not return the topic
+		t.Partitions = max(t.Partitions, defaultPartitions) // a broker that could not read the new topic returns no details
 		return t, 0
 	case r.Code == wire.Conflict: // another client was first; this one asks again
 		return t, kerr.LeaderNotAvailable.Code

@@ -58,7 +58,7 @@ func (s *sequences) admit(b *batch) bool {
 }
 
 // checkSequences asks a broker about the batches that admit would refuse as the first of their partition. After any error they
-// just need their retry, as with a broker of an earlier release, which lacks the route.
+// just need their retry.
 func (c *conn) checkSequences(batches []*batch, deadline time.Time) {
 	var keys []uint64
 	var starts []kafkawire.BatchStart

@@ -85,8 +85,6 @@ type Broker struct {
 	recoveredAt atomic.Int64          // start of slow start in Unix nanoseconds; 0 once it is over
 	losses      atomic.Int32          // consecutive lost responses
 	rejection   atomic.Pointer[error] // see Rejection
-	spoolOption atomic.Bool           // its last liveness probe said that it honours spool=false
-	idOptions   atomic.Bool           // the same for dedupUntil and replace
 	fault       atomic.Value          // see DatabaseFault
 
 	ejectionsTotal atomic.Int64
@@ -159,7 +157,7 @@ func (b *Broker) recordResponse(resp *Response) {
 	}
 }
 
-// rejectionCause explains a 401. A broker names a mismatch of broker.cell or of the control database itself, unless it is of an older release.
+// rejectionCause explains a 401. A broker names a mismatch of broker.cell or of the control database itself.
 func (b *Broker) rejectionCause(resp *Response) string {
 	var body struct{ Error string }
 	if json.Unmarshal(resp.Peek(), &body) == nil && (strings.Contains(body.Error, "broker.cell") || body.Error == lineage.Refusal) {

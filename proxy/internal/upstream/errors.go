@@ -11,12 +11,6 @@ import (
 // ErrBrokerDead ends a request whose broker stopped responding to probes.
 var ErrBrokerDead = errors.New("broker is not responding to health probes")
 
-// ErrAlwaysSpools is the result of Broker.CheckSpoolOption for an older broker.
-var ErrAlwaysSpools = errors.New("spool=false needs brokers of this release; upgrade the cell")
-
-// ErrNoIDOptions is the result of Broker.CheckIDOptions for an older broker.
-var ErrNoIDOptions = errors.New("dedupUntil and replace need brokers of 0.7.0 or later; upgrade the cell")
-
 // isTimeout reports whether a deadline ended the operation. fasthttp's own timeouts are no net.Error.
 func IsTimeout(err error) bool {
 	var t interface{ Timeout() bool }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -99,34 +98,6 @@ func (ps *Pools) checkKeyHTTP(b *Broker) {
 	resp.Discard()
 }
 
-// noteOptions records a response to /livez. Without one (nil) the broker may come back as another release.
-func (b *Broker) noteOptions(resp *Response) {
-	b.spoolOption.Store(resp != nil && len(resp.HTTP.Header.Peek(wire.HeaderSpoolOption)) > 0)
-	b.idOptions.Store(resp != nil && len(resp.HTTP.Header.Peek(wire.HeaderJobIDOptions)) > 0)
-}
-
-// CheckSpoolOption fails unless the broker honours spool=false.
-func (b *Broker) CheckSpoolOption() error { return b.checkOption(&b.spoolOption, ErrAlwaysSpools) }
-
-// CheckIDOptions fails unless the broker honours dedupUntil and replace.
-func (b *Broker) CheckIDOptions() error { return b.checkOption(&b.idOptions, ErrNoIDOptions) }
-
-// checkOption asks the broker unless the last probe has found the option.
-func (b *Broker) checkOption(honoured *atomic.Bool, tooOld error) error {
-	if honoured.Load() {
-		return nil
-	}
-	resp, _, err := b.dialer.sendProbe(b, []byte("GET /livez HTTP/1.1\r\nHost: broker\r\n\r\n"), time.Now().Add(readyzTimeout))
-	if err != nil {
-		return err
-	}
-	defer resp.Discard()
-	if b.noteOptions(resp); !honoured.Load() {
-		return tooOld
-	}
-	return nil
-}
-
 // DegradedReason returns the cause that the broker gives for a failure or a degraded response, or "".
 func (r *Response) DegradedReason() string {
 	return string(r.HTTP.Header.Peek(wire.HeaderDegradedReason))
@@ -168,13 +139,11 @@ func (ps *Pools) probeHTTP(b *Broker, which probe) probeResult {
 	}
 	req := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: broker\r\n\r\n", path)
 	resp, _, err := ps.dialer.sendProbe(b, req, time.Now().Add(ps.ProbeTimeouts[which]))
-	if which == livez {
-		b.noteOptions(resp)
-	} else if err == nil {
-		b.fault.Store(dbfault.Fault(resp.DegradedReason()))
-	}
 	if err != nil {
 		return probeResult{unresponsive: unreachable(err) || closedByPeer(err)}
+	}
+	if which == readyz {
+		b.fault.Store(dbfault.Fault(resp.DegradedReason()))
 	}
 	v := probeResult{responded: true, ok: resp.Status() >= 200 && resp.Status() < 300, draining: resp.draining()}
 	if string(resp.HTTP.Header.Peek(fasthttp.HeaderUpgrade)) == multiplex.Protocol {
