@@ -15,6 +15,5 @@ linters:
   exclusions:
     presets: [std-error-handling] # Close, Flush, Remove and printing
 issues:
-  new-from-rev: dc63df6
   max-issues-per-linter: 0
   max-same-issues: 0

@@ -19,6 +19,7 @@ CELERY_SUITE := sdk/conformance/testdata/celery-suite
 APPS := test/bench/peerload/apps
 PIP := PYTHON_MODULES=pip scripts/python.sh -m pip --quiet --disable-pip-version-check
 PIP_INSTALL := $(PIP) install --no-deps --no-compile --root-user-action ignore
+LAST_RELEASE := $(lastword $(shell tail -n 1 scripts/releases.txt))
 ARGS ?=
 SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 
@@ -26,7 +27,7 @@ SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 .PHONY: test test/rest test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/celery test/django test/adapters test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
-.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup ci-setup sdk-setup test-setup
+.PHONY: lint fmt generate record-release verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup ci-setup sdk-setup test-setup
 
 # With -trimpath, all checkouts share Go's build cache. Checks get the flags of the tests, and share their packages.
 GOFLAGS := $(shell go env GOFLAGS)
@@ -293,12 +294,12 @@ test/e2e: test-setup bin/kafka-tools/.packages ## only the end-to-end tests of a
 test/deploy: dist ## the manual's commands on Debian under systemd-nspawn, and the chart with Helm; needs root and micromamba
 	scripts/deploytest.sh $(ARGS)
 
-compat: sdk-setup ## check compatibility with every release
+compat: sdk-setup ## check compatibility with the last release, and open the stored data of every release
 	@scripts/need.sh postgres redis knot curl jq
-	scripts/compat.sh
+	scripts/compat.sh $(COMPAT_FLAGS)
 
 compat/quick: ## the same, but with the stored data of only the oldest and the newest
-	@QUEENGATE_TEST_RELEASES_QUICK=1 $(MAKE) --no-print-directory compat
+	@$(MAKE) --no-print-directory compat COMPAT_FLAGS=--quick
 
 rel-test: ## the self-tests of the reliability harness (test/reliability, a separate module)
 	cd test/reliability && ../../$(GOTEST) default
@@ -398,8 +399,8 @@ lint: $(WEB)/node_modules/.all-packages $(APPS)/app.js ## vet, staticcheck, gola
 	PYTHON_MODULES=mypy scripts/python.sh -m mypy --strict --config-file sdk/python/mypy.ini sdk/python/queengate
 	go vet -tags $(ALL_TAGS) ./...
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
-	scripts/golangci-lint.sh run ./...
-	cd test/reliability && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./... && ../../scripts/golangci-lint.sh run ./...
+	scripts/golangci-lint.sh run --new-from-rev $(LAST_RELEASE) ./...
+	cd test/reliability && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./... && ../../scripts/golangci-lint.sh run --new-from-rev $(LAST_RELEASE) ./...
 	cd test/bench/peerload && go vet ./... && go tool -modfile=../../../tools/go.mod staticcheck ./...
 
 fmt: ## format the code
@@ -414,8 +415,9 @@ generate: ## regenerate the tables in the manual, the list of exported names and
 	go test ./wire -run '^TestManualListsTheQueueOptions$$' -update
 	go test ./migrations -run '^TestReadableSchemaIsUpToDate$$' -update
 
-baseline: ## with a release: record its schema and statements, which the next one must not break
-	go test ./broker/store -run '^TestTheBaselineIsRecorded$$' -baseline $$(git rev-parse --short=7 HEAD)
+record-release: ## record this commit as a release, and start the version NEXT; see RELEASING.md
+	@scripts/need.sh postgres node
+	scripts/record-release.sh $(NEXT)
 
 verify: verify/source ## fail when formatting or something generated is stale
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$'

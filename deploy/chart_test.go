@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -325,8 +326,12 @@ func TestValuesOfThePreviousReleaseRenderLikeTheDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range []string{"528cc83", "97016f5", "f6faec9", "3acd358", "46c8941", "5af4750", "5ac9e7e", "039894d", "dc63df6"} {
-		got, err := renderTexts(t, "cell", read(t, "testdata/values-"+release+".yaml"))
+	releases, err := filepath.Glob("testdata/values-*.yaml")
+	if err != nil || len(releases) == 0 {
+		t.Fatalf("found no values of a release: %v", err)
+	}
+	for _, release := range releases {
+		got, err := renderTexts(t, "cell", read(t, release))
 		if err != nil {
 			t.Fatal(err)
 		}

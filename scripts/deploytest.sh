@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 cache=${QUEENGATE_TEST_CACHE:-/var/cache/queengate-test}
-previous=dc63df6
+read -r _ previous < <(tail -n 1 scripts/releases.txt)
 # The last release whose Compose stack has no storage key. TestContainersUpgrade starts from it.
 keyless=97016f5
 # The last release without a Debian package, whose chart runs gateways as a Deployment.

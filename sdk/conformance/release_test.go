@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -24,50 +23,44 @@ var acrossReleases = []scenario{
 	{"push", pushResponseLost, 0},
 }
 
-func TestSDKsOnReleasedServer(t *testing.T) { stack.ForReleases(t, 4, sdksOnReleasedServer) }
-
-func sdksOnReleasedServer(t *testing.T, tree string) {
+func TestSDKsOnReleasedServer(t *testing.T) {
+	t.Parallel()
+	tree := stack.LastRelease(t)
 	server := startServer(t, stack.Options{Binary: filepath.Join(tree, "queengate"), DSN: pgtest.DSN(t)})
 	drivers := slices.DeleteFunc(slices.Clone(sdkdriver.Drivers), func(d sdkdriver.Driver) bool { return d.Partial })
 	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0},
-		scenario{"newer options", newerOptionsWorkOrFail, 0}))
+		scenario{"delays and ids", delaysAndIDsWork, 0}))
 }
 
-// newerOptionsWorkOrFail requires that a server which lacks delayed pushes, rate limits or options for ids does not just ignore them.
-func newerOptionsWorkOrFail(s *session) {
-	succeeds := func(op string, args fields, refusal string) bool {
-		err := s.begin(op, args).wait(nil)
-		if err != nil && !strings.Contains(err.Message, refusal) {
-			s.Errorf("%s: got %v, want an error with %q", op, err, refusal)
+// delaysAndIDsWork checks that the server applies rate limits, delayed pushes and the options for ids, and warns of no field.
+func delaysAndIDsWork(s *session) {
+	succeed := func(op string, args fields) {
+		if err := s.begin(op, args).wait(nil); err != nil {
+			s.Fatalf("%s: %v", op, err)
 		}
-		return err == nil
 	}
-	if succeeds("configure", fields{"options": fields{"unordered": true, "rateLimit": "1/s"}}, "server has no") {
-		var queue struct{ Options struct{ RateLimit string } }
-		s.api("GET", "/resources/queues/"+s.queue, nil, &queue)
-		equal(s, "the rate limit", queue.Options.RateLimit, "1/s")
-	}
-	succeeds("push", fields{"items": []fields{delayed("a", hour)}}, "too old")
-	succeeds("push", fields{"items": []fields{{"data": "b", "at": time.Now().Add(time.Hour)}}}, "too old")
-	succeeds("transaction", steps(s.delayedStep("c", hour)), "too old")
-	s.wantNothingDue()
+	succeed("configure", fields{"options": fields{"unordered": true, "rateLimit": "1/s"}})
+	var queue struct{ Options struct{ RateLimit string } }
+	s.api("GET", "/resources/queues/"+s.queue, nil, &queue)
+	equal(s, "the rate limit", queue.Options.RateLimit, "1/s")
 
-	if succeeds("push", fields{"items": []fields{replacement("a", "moved", 1)}}, "too old") {
-		equal(s, "the moved job", s.popIDs(), []string{"a"})
-	}
+	s.pushItems(delayed("a", hour))
+	s.pushItems(fields{"data": "b", "at": time.Now().Add(time.Hour)})
+	succeed("transaction", steps(s.delayedStep("c", hour)))
+	s.wantNothingDue()
+	s.pushItems(replacement("a", "moved", 1))
+	equal(s, "the moved job", s.popIDs(), []string{"a"})
+
 	s.queue += "-ids"
 	s.pushItems(unique("x", "started"))
 	equal(s, "the first run", s.popIDs(), []string{"x"})
-	if succeeds("push", fields{"items": []fields{unique("x", "started")}}, "too old") {
-		s.wantStored(s.queue, "x", "x")
-	}
-
-	s.takeWarning() // such a server rightly warns of the fields that it does not know
+	s.pushItems(unique("x", "started"))
+	s.wantStored(s.queue, "x", "x")
 }
 
-func TestReleasedSDKs(t *testing.T) { stack.ForReleases(t, 4, releasedSDKs) }
-
-func releasedSDKs(t *testing.T, tree string) {
+func TestReleasedSDKs(t *testing.T) {
+	t.Parallel()
+	tree := stack.LastRelease(t)
 	built := t.TempDir()
 	project{dir: "../typescript"}.run(t, "node_modules/.bin/tsc", "--project", tree+"/sdk/typescript", "--outDir", built,
 		"--noCheck", "--declaration", "false", "--typeRoots", "node_modules/@types")
@@ -82,17 +75,6 @@ func releasedSDKs(t *testing.T, tree string) {
 }
 
 func runAcrossReleases(t *testing.T, drivers []sdkdriver.Driver, server *server, list []scenario) {
-	list = slices.Clone(list)
-	for i, sc := range list {
-		list[i].run = func(s *session) {
-			sc.run(s)
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			if strings.Contains(s.warned, "field 'also' is ignored") { // a slow run renews leases, which 0.7.0 does only one by one
-				s.warned = ""
-			}
-		}
-	}
 	for _, driver := range drivers {
 		t.Run(driver.Name, func(t *testing.T) { runScenarios(t, startDriver(t, driver, server), server, list) })
 	}

@@ -224,6 +224,7 @@ var mayImport = map[string][]string{
 
 	"test/openapi/withpostgres":  {"internal/testkit/pgtest"},
 	"internal/testkit/apitest":   {},
+	"internal/testkit/changelog": {},
 	"internal/testkit/cputime":   {},
 	"internal/testkit/seeded":    {},
 	"internal/testkit/smtptest":  {},

@@ -10,10 +10,7 @@ import (
 )
 
 func TestReleaseBesideTodayFollowsConfiguration(t *testing.T) {
-	forReleases(t, 5, releaseFollowsConfiguration)
-}
-
-func releaseFollowsConfiguration(t *testing.T, rel release) {
+	rel := lastRelease(t)
 	writer, reader := brokersSideBySide(t, rel)
 	for _, queue := range []string{"released", "current"} { // named after the writer
 		configure := func(delay int) {

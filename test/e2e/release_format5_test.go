@@ -138,39 +138,63 @@ clusters:
       - {name: website, scopes: [produce], only: {produce: [mail]}}
 `
 
-// After an upgrade, neither release's queenctl finds drift in a file that the old one applied or exported. Today's programs
-// also create the same objects from the file.
+// queenctlOf returns a function that runs a queenctl as the operator of s, and returns its output.
+func queenctlOf(t *testing.T, s *system, program string) func(args ...string) string {
+	contexts := filepath.Join(t.TempDir(), "contexts.yaml")
+	return func(args ...string) string {
+		login := s.proc.Credentials
+		command := []string{"QUEENCTL_URL=" + login.GatewayURL, "QUEENCTL_OPERATOR_KEY=" + login.OperatorKey, "QUEENCTL_CONFIG=" + contexts, program}
+		return commandOutput(t, "env", append(command, args...)...)
+	}
+}
+
+func buildQueenctl(t *testing.T) string {
+	program := filepath.Join(t.TempDir(), "queenctl")
+	commandOutput(t, "go", "build", "-ldflags=-s", "-o", program, "../../cmd/queenctl")
+	return program
+}
+
+// wantForFile runs a command of queenctl on a file with this text.
+func wantForFile(t *testing.T, queenctl func(...string) string, command, text, want string) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "configuration.yaml")
+	noError(t, os.WriteFile(file, []byte(text), 0o600))
+	if out := queenctl(command, "-f", file); !strings.Contains(out, want) {
+		t.Fatalf("%s printed %q, want %q", command, out, want)
+	}
+}
+
+var renamedConfiguration = strings.NewReplacer("acme", "other", "team", "other").Replace(releasedConfiguration)
+
+// After an upgrade, queenctl finds no drift in a file that the release applied or exported.
 func TestReleasedConfigurationFilesKeepTheirMeaning(t *testing.T) {
 	forReleases(t, 5, func(t *testing.T, rel release) {
-		dir := t.TempDir()
-		old, today := filepath.Join(string(rel), "queenctl"), filepath.Join(dir, "queenctl")
-		commandOutput(t, "go", "build", "-ldflags=-s", "-o", today, "../../cmd/queenctl")
 		s, upgrade := upgradable(t, rel, nil)
-		run := func(command ...string) string {
-			login := s.proc.Credentials
-			env := []string{"QUEENCTL_URL=" + login.GatewayURL, "QUEENCTL_OPERATOR_KEY=" + login.OperatorKey, "QUEENCTL_CONFIG=" + dir + "/contexts.yaml"}
-			return commandOutput(t, "env", append(env, command...)...)
-		}
-		withFile := func(program, command, text, want string) {
-			t.Helper()
-			file := filepath.Join(dir, "configuration.yaml")
-			noError(t, os.WriteFile(file, []byte(text), 0o600))
-			if out := run(program, command, "-f", file); !strings.Contains(out, want) {
-				t.Fatalf("%s %s printed %q, want %q", program, command, out, want)
-			}
-		}
-		withFile(old, "apply", releasedConfiguration, "Applied 8 changes.")
-		exported := run(old, "export")
-		// A gateway of 0.5.0 knows neither scoped tokens nor unique key names.
-		withFile(today, "apply", "exact: true\nclusters: [{slug: acme-prod, ignore_unlisted: [queues, schedules, keys], queues: [{name: a.b}], keys: [{name: k, scopes: [read]}]}]", "Applied 2 changes.")
+		old, today := queenctlOf(t, s, rel.queenctl()), queenctlOf(t, s, buildQueenctl(t))
+		wantForFile(t, old, "apply", releasedConfiguration, "Applied 8 changes.")
+		exported := old("export")
 
 		upgrade()
-		for _, program := range []string{old, today} {
-			withFile(program, "diff", releasedConfiguration, "No changes.")
-			withFile(program, "diff", exported, "No changes.")
-		}
-		renamed := strings.NewReplacer("acme", "other", "team", "other").Replace(releasedConfiguration)
-		withFile(today, "apply", renamed, "Applied 8 changes.")
-		withFile(old, "diff", renamed, "No changes.")
+		wantForFile(t, today, "diff", releasedConfiguration, "No changes.")
+		wantForFile(t, today, "diff", exported, "No changes.")
+		wantForFile(t, today, "apply", renamedConfiguration, "Applied 8 changes.")
 	})
+}
+
+// Each release's queenctl works with the other's server, and both create the same objects from a file.
+func TestReleasedAndCurrentQueenctlAgree(t *testing.T) {
+	rel := lastRelease(t)
+	s, upgrade := upgradable(t, rel, nil)
+	old, today := queenctlOf(t, s, rel.queenctl()), queenctlOf(t, s, buildQueenctl(t))
+	wantForFile(t, today, "apply", releasedConfiguration, "Applied 8 changes.")
+	wantForFile(t, old, "diff", releasedConfiguration, "No changes.")
+	const exact = "exact: true\nclusters: [{slug: acme-prod, ignore_unlisted: [queues, schedules, keys], " +
+		"queues: [{name: a.b}], keys: [{name: k, scopes: [read]}]}]"
+	wantForFile(t, today, "apply", exact, "Applied 2 changes.")
+	exported := old("export")
+
+	upgrade()
+	wantForFile(t, old, "diff", exported, "No changes.")
+	wantForFile(t, old, "apply", renamedConfiguration, "Applied 8 changes.")
+	wantForFile(t, today, "diff", renamedConfiguration, "No changes.")
 }

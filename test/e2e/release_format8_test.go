@@ -130,3 +130,21 @@ func TestReleasedServiceSettingsAndRecoveryLoginsAreKept(t *testing.T) {
 		op.anonymous().with(header("Cookie", cookie)).get("/auth/me").has(`{"recovery_login":true}`)
 	})
 }
+
+// Format 9 added tenants' providers. An older plan gets that feature only from the script on the upgrade page.
+func TestReleasedPlansGainSingleSignOnOnlyOnRequest(t *testing.T) {
+	forReleases(t, 8, func(t *testing.T, rel release) {
+		s, upgrade := upgradable(t, rel, nil)
+		hadSSO := rel.format() >= 9
+
+		upgrade()
+		op := s.asOperator(t)
+		features := decode[struct{ Features map[string]bool }](t, op.get("/plans/pro").body).Features
+		if features["sso"] != hadSSO || !features["kv"] {
+			t.Fatalf("the upgrade has changed the features of pro to %v", features)
+		}
+		variables := "URL=" + s.proc.Credentials.GatewayURL + " OPERATOR_KEY=" + s.proc.Credentials.OperatorKey
+		commandOutput(t, "bash", "-ec", variables+"\n"+guideScript(t, "reference/upgrades/0.9.0.md"))
+		op.get("/plans/pro").has(`{"features": {"sso": true, "kv": true}}`)
+	})
+}

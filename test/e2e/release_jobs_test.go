@@ -15,10 +15,9 @@ import (
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
-func TestReleasedAndCurrentBrokersShareJobs(t *testing.T) { forReleases(t, 6, brokersShareJobs) }
-
 // Four workers complete their jobs and ask for more. Each changes its broker after every third request.
-func brokersShareJobs(t *testing.T, rel release) {
+func TestReleasedAndCurrentBrokersShareJobs(t *testing.T) {
+	rel := lastRelease(t)
 	const jobs = 2000
 	old, today := brokersSideBySide(t, rel)
 	old("POST", "/configure", `{"queue":"q","options":{"unordered":true,"leaseTime":600}}`).shows(t, 200)
@@ -62,10 +61,7 @@ func brokersShareJobs(t *testing.T, rel release) {
 }
 
 func TestReleasedBrokerSettlesJobsLeasedInAPush(t *testing.T) {
-	forReleases(t, 7, releasedBrokerSettlesJobsLeasedInAPush)
-}
-
-func releasedBrokerSettlesJobsLeasedInAPush(t *testing.T, rel release) {
+	rel := lastRelease(t)
 	const pop = "/pop/queue/q?wait=true&timeout=50000"
 	db := pgtest.New(t)
 	old, today := brokersOn(t, rel, db.Config().ConnString())
@@ -116,18 +112,17 @@ func releasedBrokerSettlesJobsLeasedInAPush(t *testing.T, rel release) {
 }
 
 func TestReleasedBrokersServeReusedIDs(t *testing.T) {
-	forReleases(t, 6, func(t *testing.T, rel release) {
-		const push = `{"items":[{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"finished"}]}`
-		const pop = "/pop/queue/q?wait=true&autoAck=true"
-		old, today := brokersSideBySide(t, rel)
-		today("POST", "/push", push).shows(t, 201, `"queued"`)
-		old("GET", pop, "").shows(t, 200, `"data":1`)
-		today("POST", "/push", push).shows(t, 201, `"queued"`)
-		old("GET", pop, "").shows(t, 200, `"data":1`)
+	rel := lastRelease(t)
+	const push = `{"items":[{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"finished"}]}`
+	const pop = "/pop/queue/q?wait=true&autoAck=true"
+	old, today := brokersSideBySide(t, rel)
+	today("POST", "/push", push).shows(t, 201, `"queued"`)
+	old("GET", pop, "").shows(t, 200, `"data":1`)
+	today("POST", "/push", push).shows(t, 201, `"queued"`)
+	old("GET", pop, "").shows(t, 200, `"data":1`)
 
-		old("POST", "/timers", `[{"op":"push","queue":"q","txn":"x","payload":"Mg==","delayMs":0}]`).shows(t, 200, `"duplicate"`)
-		today("POST", "/timers", `[{"op":"push","queue":"q","txn":"x","payload":"Mw==","delayMs":3600000,"replace":true}]`).shows(t, 200, `"scheduled"`)
-		old("POST", "/queues/q/jobs/retry", `{"transactionId":"x"}`).shows(t, 200, `"retried":true`) // wakes its firing loop
-		old("GET", pop, "").shows(t, 200, `"data":3`)
-	})
+	old("POST", "/timers", `[{"op":"push","queue":"q","txn":"x","payload":"Mg==","delayMs":0}]`).shows(t, 200, `"duplicate"`)
+	today("POST", "/timers", `[{"op":"push","queue":"q","txn":"x","payload":"Mw==","delayMs":3600000,"replace":true}]`).shows(t, 200, `"scheduled"`)
+	old("POST", "/queues/q/jobs/retry", `{"transactionId":"x"}`).shows(t, 200, `"retried":true`) // wakes its firing loop
+	old("GET", pop, "").shows(t, 200, `"data":3`)
 }

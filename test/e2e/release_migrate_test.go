@@ -18,10 +18,7 @@ import (
 )
 
 func TestReleasedBrokerWorksThroughAKilledMigration(t *testing.T) {
-	forReleases(t, len(stack.Releases()), releasedBrokerWorksThroughAKilledMigration)
-}
-
-func releasedBrokerWorksThroughAKilledMigration(t *testing.T, rel release) {
+	rel := lastRelease(t)
 	dsn, addr, binary := pgtest.DSN(t), testkit.FreeAddr(t), stack.Binary(t)
 	env := []string{"QUEENGATE_POSTGRES_DSN=" + dsn, "QUEENGATE_POSTGRES_BROKER_POOL=8", "QUEENGATE_BROKER_TENANCY=false"}
 	commandOutput(t, "env", env[0], rel.server(), "migrate", "--set", "broker")

@@ -32,9 +32,8 @@ func brokersOn(t *testing.T, rel release, dsn string) (old, today func(method, p
 	return startBroker(rel.server()), startBroker(stack.Binary(t))
 }
 
-func TestReleasedBrokerObeysAPause(t *testing.T) { forReleases(t, 3, releasedBrokerObeysAPause) }
-
-func releasedBrokerObeysAPause(t *testing.T, rel release) {
+func TestReleasedBrokerObeysAPause(t *testing.T) {
+	rel := lastRelease(t)
 	old, today := brokersSideBySide(t, rel)
 	const pop = "/pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true&timeout="
 	old("POST", "/push", `{"items":[{"queue":"q","payload":"first"}]}`).shows(t, 201)
@@ -49,10 +48,7 @@ func releasedBrokerObeysAPause(t *testing.T, rel release) {
 }
 
 func TestReleasedBrokerObeysJobActions(t *testing.T) {
-	forReleases(t, 4, releasedBrokerObeysJobActions)
-}
-
-func releasedBrokerObeysJobActions(t *testing.T, rel release) {
+	rel := lastRelease(t)
 	old, today := brokersSideBySide(t, rel)
 	const pop = "/pop/queue/q?wait=true&timeout="
 	old("POST", "/configure", `{"queue":"q","options":{"unordered":true,"retryBackoffMs":3600000}}`).shows(t, 200)
@@ -66,19 +62,17 @@ func releasedBrokerObeysJobActions(t *testing.T, rel release) {
 	old("GET", pop+"50000", "").shows(t, 200, "first", `"deliveryAttempt":2`)
 }
 
-func TestReleasedBrokerObeysAHold(t *testing.T) { forReleases(t, 6, releasedBrokerObeysAHold) }
-
-func releasedBrokerObeysAHold(t *testing.T, rel release) {
+func TestReleasedBrokerObeysAHold(t *testing.T) {
+	rel := lastRelease(t)
 	old, today := brokersSideBySide(t, rel)
 	const pop = "/pop/queue/q?wait=true&timeout="
 	today("POST", "/configure", `{"queue":"q","options":{"unordered":true,"rateLimit":"1/100ms"}}`).shows(t, 200)
 	old("POST", "/configure", `{"queue":"q","options":{"retryLimit":1}}`).shows(t, 200, "1/100ms")
 	old("POST", "/push", `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2},{"queue":"q","payload":3}]}`).shows(t, 201)
 	for i, broker := range []func(method, path, body string) reply{old, today} {
-		hold := i == 1 || rel.format() == 6 // 0.6.0 ignores it, and postpones only the job
 		job := decode[apitest.Popped](t, old("GET", pop+"50000", "").body).Messages[0]
 		broker("POST", "/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"status":"failed","delayMs":3600000,"holdPartition":%t}`,
-			job.TransactionID, job.PartitionID, hold)).shows(t, 200, `"success":true`)
+			job.TransactionID, job.PartitionID, i == 1)).shows(t, 200, `"success":true`)
 	}
 	old("GET", pop+"500", "").shows(t, 204)
 	old("POST", "/queues/q/jobs/retry-all", "").shows(t, 200, `"retried":2`)

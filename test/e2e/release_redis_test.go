@@ -11,10 +11,9 @@ import (
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-func TestReleasedGatewaySharesRedis(t *testing.T) { forReleases(t, 5, releasedGatewaySharesRedis) }
-
 // A released gateway and a current one take turns, and together admit exactly one plan.
-func releasedGatewaySharesRedis(t *testing.T, rel release) {
+func TestReleasedGatewaySharesRedis(t *testing.T) {
+	rel := lastRelease(t)
 	s := stack.New(t, stack.Options{Gateways: 2, Redis: true, Env: []string{"QUEENGATE_QUOTA_MODE=exact"}})
 	s.Gateways[0].Binary = rel.server()
 	db, err := pgx.Connect(t.Context(), s.DSN)

@@ -10,27 +10,21 @@ import (
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-// A gateway before 0.4.0 cannot enforce restrictions, so it must refuse the key altogether. Later ones allow only its queues.
-func TestReleasedGatewayGivesARestrictedKeyNothing(t *testing.T) {
-	forReleases(t, 1, func(t *testing.T, rel release) {
-		dir := testkit.ScratchDir(t)
-		c := startRelease(t, stack.Binary(t), dir).newCluster(t, `{}`)
-		op, keys, created := c.asOperator(t), "/clusters/"+c.slug+"/keys", c.restrictedKey(t)
-		restricted, manager := created.text("key"), op.want(201, "POST "+keys, `{"name": "ci", "scopes": ["keys"]}`).text("key")
-		_, url := startGatewayOf(t, rel.server(), c.system, dir, t.TempDir())
-		push := func(key, queue string) reply {
-			return plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+key, `{"items":[{"queue":"`+queue+`","payload":1}]}`)
-		}
-		testkit.Eventually(t, time.Minute, "the gateway to reach the broker", func() bool { return push(c.produce, "out").status == 201 })
-		push(restricted, "secret").shows(t, 403)
-		push(manager, "out").shows(t, 403) // a scope that it does not know grants nothing
-		if rel.format() < 4 {
-			push(restricted, "out").shows(t, 403)
-		} else {
-			push(restricted, "out").shows(t, 201)
-			plainRequest(t, "POST", url+"/api/console/keys", "Bearer "+manager, `{"name": "k", "scopes": ["admin"]}`).shows(t, 403)
-			op.want(200, "PATCH "+keys+"/"+created.text("id"), `{"only": {"produce": ["other"]}}`)
-			testkit.Eventually(t, time.Minute, "the gateway to enforce the edit", func() bool { return push(restricted, "out").status == 403 })
-		}
-	})
+func TestReleasedGatewayEnforcesRestrictions(t *testing.T) {
+	rel := lastRelease(t)
+	dir := testkit.ScratchDir(t)
+	c := startRelease(t, stack.Binary(t), dir).newCluster(t, `{}`)
+	op, keys, created := c.asOperator(t), "/clusters/"+c.slug+"/keys", c.restrictedKey(t)
+	restricted, manager := created.text("key"), op.want(201, "POST "+keys, `{"name": "ci", "scopes": ["keys"]}`).text("key")
+	_, url := startGatewayOf(t, rel.server(), c.system, dir, t.TempDir())
+	push := func(key, queue string) reply {
+		return plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+key, `{"items":[{"queue":"`+queue+`","payload":1}]}`)
+	}
+	testkit.Eventually(t, time.Minute, "the gateway to reach the broker", func() bool { return push(c.produce, "out").status == 201 })
+	push(restricted, "secret").shows(t, 403)
+	push(manager, "out").shows(t, 403)
+	push(restricted, "out").shows(t, 201)
+	plainRequest(t, "POST", url+"/api/console/keys", "Bearer "+manager, `{"name": "k", "scopes": ["admin"]}`).shows(t, 403)
+	op.want(200, "PATCH "+keys+"/"+created.text("id"), `{"only": {"produce": ["other"]}}`)
+	testkit.Eventually(t, time.Minute, "the gateway to enforce the edit", func() bool { return push(restricted, "out").status == 403 })
 }

@@ -8,10 +8,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestReleasedBrokersLoseNothingInATarget(t *testing.T) { forReleases(t, 2, rollBackATarget) }
-
 // The cell "local" is the target, first of a cancelled move and then of a finished one.
-func rollBackATarget(t *testing.T, rel release) {
+func TestReleasedBrokersLoseNothingInATarget(t *testing.T) {
+	rel := lastRelease(t)
 	s := startTwoCells(t)
 	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
 	arriving, neighbour := s.newMovable(t), s.newMovable(t)
@@ -39,10 +38,9 @@ func rollBackATarget(t *testing.T, rel release) {
 	wantReadable(neighbour.api, "c", "finished")
 }
 
-func TestMovesWithReleasedBrokers(t *testing.T) { forReleases(t, 4, moveWithReleasedBrokers) }
-
 // The cell "second" is the target and then the source.
-func moveWithReleasedBrokers(t *testing.T, rel release) {
+func TestMovesWithReleasedBrokers(t *testing.T) {
+	rel := lastRelease(t)
 	s := startTwoCells(t)
 	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
 	url, _ := s.startBrokerOf(t, rel.server(), "second", s.dsn["second"], movePayloadKey)
@@ -56,7 +54,7 @@ func moveWithReleasedBrokers(t *testing.T, rel release) {
 	}
 	c.wantNothingIn("second")
 
-	// A Kafka consumer that has learned an epoch must not wait for a broker that knows none.
+	// A Kafka consumer that has learned an epoch gets its end from the release's broker.
 	c.moveTo("second")
 	k := newKafkaCluster(t, c.cluster)
 	end := kafkaRequest[*kmsg.OffsetForLeaderEpochResponse](k, k.client, &kmsg.OffsetForLeaderEpochRequest{Topics: []kmsg.OffsetForLeaderEpochRequestTopic{

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
@@ -30,11 +28,20 @@ type release string
 
 func (r release) server() string { return filepath.Join(string(r), "queengate") }
 
+func (r release) queenctl() string { return filepath.Join(string(r), "queenctl") }
+
 // format returns the version of the release's stored formats.
 func (r release) format() int { return 1 + slices.Index(stack.Releases(), string(r)) }
 
+// forReleases runs a test of stored data with each release whose formats have at least this version.
 func forReleases(t *testing.T, format int, test func(*testing.T, release)) {
 	stack.ForReleases(t, format, func(t *testing.T, tree string) { test(t, release(tree)) })
+}
+
+// lastRelease returns the only release that runs beside today's programs, and makes the test parallel.
+func lastRelease(t *testing.T) release {
+	t.Parallel()
+	return release(stack.LastRelease(t))
 }
 
 const releaseEncryptionKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
@@ -65,69 +72,6 @@ func commandOutput(t *testing.T, name string, args ...string) string {
 		t.Fatalf("%s %q: %v\n%s", name, args, err, out)
 	}
 	return string(out)
-}
-
-// publicNames lists, by kind, the names that users of a release can depend on.
-func publicNames(t *testing.T, binary, source string) map[string][]string {
-	names := map[string][]string{}
-	add := func(kind, pattern, text string) {
-		names[kind] = append(names[kind], regexp.MustCompile(pattern).FindAllString(text, -1)...)
-	}
-	s := startRelease(t, binary, testkit.ScratchDir(t))
-	c := s.newCluster(t, `{}`)
-	c.push(t, items("q", "p", "a", 1))
-	c.pop(t, "q", "autoAck=true")
-	for kind, url := range map[string]string{"gateway route": s.proc.Credentials.GatewayURL, "broker route": s.proc.Credentials.BrokerURL} {
-		doc := decode[struct{ Paths map[string]m }](t, plainRequest(t, "GET", url+"/openapi.json", "", "").body)
-		names[kind] = nil
-		for path, methods := range doc.Paths {
-			for method := range methods {
-				names[kind] = append(names[kind], method+" "+path)
-			}
-		}
-	}
-	add("metric", `# TYPE queen\w+ \w+`, string(plainRequest(t, "GET", s.proc.Credentials.OpsURL+"/metrics", "", "").body))
-	// Some metrics appear only with Redis, a mesh or a fault.
-	add("metric declaration", `"queen(gate)?_\w+"`,
-		commandOutput(t, "grep", "-rh", "--include=*.go", "--exclude=*_test.go", "--exclude-dir=node_modules", `"queen`, source))
-	for _, command := range []string{"up", "gateway", "broker", "migrate", "bootstrap", "operator-token"} {
-		add("flag of "+command, `(?m)^ +--?[a-z-]+`, commandOutput(t, binary, command, "--help"))
-	}
-	add("setting", "(?m)^\\| `[a-z_.]+`|`[A-Z][A-Z_0-9]+`", commandOutput(t, "find", filepath.Join(source, "docs"), "-name", "config.md", "-exec", "cat", "{}", "+"))
-	rows, _ := s.db.Query(t.Context(), `SELECT oid::regprocedure || ' ' || coalesce(pg_get_function_result(oid), '')
-		FROM pg_proc WHERE pronamespace::regnamespace::text IN ('queen', 'queengate')`)
-	var err error
-	if names["SQL routine"], err = pgx.CollectRows(rows, pgx.RowTo[string]); err != nil {
-		t.Fatal(err)
-	}
-	return names
-}
-
-// This test covers every release, also under make compat/quick.
-func TestReleasedNamesStillExist(t *testing.T) {
-	t.Parallel()
-	if len(stack.Releases()) == 0 {
-		t.Fatal("QUEENGATE_TEST_RELEASES names no release: run make compat")
-	}
-	today := publicNames(t, stack.Binary(t), "../..")
-	for _, tree := range stack.Releases() {
-		t.Run(filepath.Base(tree), func(t *testing.T) { releasedNamesStillExist(t, release(tree), today) })
-	}
-}
-
-func releasedNamesStillExist(t *testing.T, rel release, today map[string][]string) {
-	for kind, names := range publicNames(t, rel.server(), string(rel)) {
-		if len(names) == 0 {
-			t.Errorf("found no %s in the release", kind)
-		}
-		for _, name := range names {
-			// A release may have built names from a prefix, such as "queengate_mesh_", that are spelled out today.
-			prefix, isPrefix := strings.CutSuffix(name, `_"`)
-			if !slices.ContainsFunc(today[kind], func(n string) bool { return n == name || isPrefix && strings.HasPrefix(n, prefix+"_") }) {
-				t.Errorf("%s is gone: %s", kind, name)
-			}
-		}
-	}
 }
 
 func TestReleasedDataOpens(t *testing.T) { forReleases(t, 1, releasedDataOpens) }
@@ -200,7 +144,8 @@ func TestReleasedGatewaySnapshotOpens(t *testing.T) {
 
 // A rollback must also work during an outage of the control database.
 func TestReleaseOpensTodaysGatewaySnapshot(t *testing.T) {
-	forReleases(t, 7, func(t *testing.T, rel release) { gatewaySnapshotOpens(t, stack.Binary(t), rel.server()) })
+	rel := lastRelease(t)
+	gatewaySnapshotOpens(t, stack.Binary(t), rel.server())
 }
 
 func gatewaySnapshotOpens(t *testing.T, writer, reader string) {
@@ -226,9 +171,8 @@ func gatewaySnapshotOpens(t *testing.T, writer, reader string) {
 }
 
 // During a rolling upgrade, and after a rollback, the release reads segments, dead letters and spool records written today.
-func TestReleaseReadsTodaysMessages(t *testing.T) { forReleases(t, 1, releaseReadsTodaysMessages) }
-
-func releaseReadsTodaysMessages(t *testing.T, rel release) {
+func TestReleaseReadsTodaysMessages(t *testing.T) {
+	rel := lastRelease(t)
 	dir := testkit.ScratchDir(t)
 	c := startRelease(t, stack.Binary(t), dir).newCluster(t, `{}`)
 	c.call(t, "POST", "/api/v1/configure", m{"queue": "secret", "options": m{"encryptionEnabled": true}}).shows(t, 200)
@@ -280,12 +224,8 @@ func releaseWritesTheSamePlainSegments(t *testing.T, rel release) {
 	}
 }
 
-// Before 0.3.0, a gateway cannot charge the pop of next=true and a broker cannot make it, so only the ack takes effect.
-// Later releases deliver the next message.
-func TestReleaseBesideTodayHandlesNext(t *testing.T) { forReleases(t, 1, releaseHandlesNext) }
-
-func releaseHandlesNext(t *testing.T, rel release) {
-	delivers := rel.format() >= 3
+func TestReleaseBesideTodayHandlesNext(t *testing.T) {
+	rel := lastRelease(t)
 	for _, mix := range []struct{ gateway, broker string }{{rel.server(), stack.Binary(t)}, {stack.Binary(t), rel.server()}} {
 		dir := testkit.ScratchDir(t)
 		startRelease(t, stack.Binary(t), dir).stop(t) // migrates the database
@@ -304,14 +244,10 @@ func releaseHandlesNext(t *testing.T, rel release) {
 				r = plainRequest(t, "POST", url+"/api/v1"+path+"?next=true&queue=q&batch=1&wait=true", "Bearer "+c.full, string(body))
 				return r.status != http.StatusServiceUnavailable
 			})
-			if text := string(r.body); !strings.Contains(text, `"success":true`) || strings.Contains(text, `"messages"`) != delivers {
+			if text := string(r.body); !strings.Contains(text, `"success":true`) || !strings.Contains(text, `"messages"`) {
 				t.Fatalf("%s through %s: %s", path, mix.gateway, r.body)
 			}
-			if delivers {
-				leased = decode[popAnswer](t, r.body).Messages
-			} else {
-				leased = c.pop(t, "q", "batch=1&wait=true").Messages
-			}
+			leased = decode[popAnswer](t, r.body).Messages
 			if len(leased) != 1 || leased[0].Offset != int64(i+1) || leased[0].DeliveryAttempt != 1 {
 				t.Fatalf("the message after %s through %s: %+v", path, mix.gateway, leased)
 			}
