@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -24,9 +23,6 @@ import (
 
 // maxResponse is above the largest row, which a transfer sends whole.
 const maxResponse = 256 << 20
-
-// ErrTooOld means that a broker does not have the route.
-var ErrTooOld = errors.New("it is too old for this command; upgrade it")
 
 // ResponseError is a response with a status other than 200.
 type ResponseError struct {
@@ -131,8 +127,6 @@ func (b *Broker) Call(ctx context.Context, tenant uuid.UUID, method, path string
 	switch _, err := text.ReadFrom(io.LimitReader(resp.Body, maxResponse)); {
 	case err != nil:
 		return nil, err
-	case resp.StatusCode == http.StatusNotFound:
-		return nil, ErrTooOld
 	case resp.StatusCode != http.StatusOK:
 		refusal := new(ResponseError)
 		if json.Unmarshal(text.Bytes(), refusal) != nil {

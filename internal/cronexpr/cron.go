@@ -40,7 +40,7 @@ var shorthands = map[string]string{
 // wholeSteps are, by field, the step that spans the field and the one value that it selects. The parser refuses them.
 var wholeSteps = [...]struct{ step, value string }{{"*/60", "0"}, {"*/24", "0"}, {"*/31", "1"}, {"*/12", "1"}}
 
-// PlainForm replaces shorthands and whole steps. Schedules are stored in this form, which gateways of 0.4.0 can run too.
+// PlainForm replaces shorthands and whole steps. Schedules are stored in this form.
 func PlainForm(expression string) string {
 	if plain, ok := shorthands[strings.ToLower(strings.TrimSpace(expression))]; ok {
 		return plain

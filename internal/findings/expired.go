@@ -2,7 +2,6 @@ package findings
 
 import (
 	"cmp"
-	"errors"
 	"net/url"
 	"slices"
 	"time"
@@ -14,9 +13,6 @@ type Expiry struct {
 	Messages int64  `json:"unfinishedMsgs"`
 }
 
-// errNoExpiryCounts is the error of ReadExpiries for a broker that does not count unfinished messages.
-var errNoExpiryCounts = errors.New("the broker is too old to report unfinished messages")
-
 // ReadExpiries returns the queues that have lost messages in a period, the worst first. A zero to means now, and a zero from a day before it.
 func ReadExpiries(read Reader, from, to time.Time) ([]Expiry, error) {
 	query := url.Values{"groupBy": {"queue"}}
@@ -25,15 +21,9 @@ func ReadExpiries(read Reader, from, to time.Time) ([]Expiry, error) {
 			query.Set(name, t.UTC().Format(time.RFC3339))
 		}
 	}
-	var history struct {
-		Rows   []Expiry
-		Totals struct{ UnfinishedMsgs *int64 }
-	}
+	var history struct{ Rows []Expiry }
 	if err := read("/api/v1/analytics/retention?"+query.Encode(), &history); err != nil {
 		return nil, err
-	}
-	if history.Totals.UnfinishedMsgs == nil {
-		return nil, errNoExpiryCounts
 	}
 	slices.SortStableFunc(history.Rows, func(a, b Expiry) int { return cmp.Compare(b.Messages, a.Messages) })
 	return slices.DeleteFunc(history.Rows, func(e Expiry) bool { return e.Messages == 0 }), nil

@@ -64,8 +64,7 @@ func TestRulesAboutGroups(t *testing.T) {
 			group: `"lagMessages":9,"lagSeconds":336,"rateLimitedSeconds":0`, options: `{"rateLimit":"1000/s"}`,
 			want: []string{"warning: g is 5 min behind on q -> groups/detail?group=g&queue=q&cluster=c"},
 		},
-		"rate limit on 0.6.0": {group: `"lagMessages":9,"lagSeconds":9000`, options: `{"rateLimit":"10/s"}`},
-		"delayed on purpose":  {group: `"lagMessages":9,"lagSeconds":3700`, options: `{"delayedProcessing":3600}`},
+		"delayed on purpose": {group: `"lagMessages":9,"lagSeconds":3700`, options: `{"delayedProcessing":3600}`},
 	} {
 		b := broker{
 			"consumer-groups": `[{"name":"g","queue":"q",` + tt.group + `}]`, "resources/queues": `{"queues":[]}`,

@@ -1,7 +1,6 @@
 package findings
 
 import (
-	"errors"
 	"slices"
 	"time"
 )
@@ -66,7 +65,7 @@ func (r *Queues) OutcomeOf(f *Finding, deadLetters *int64) Outcome {
 		return queueDeleted
 	case g == nil && f.Group != "":
 		return groupDeleted
-	case Kinds[f.Kind].Backlog && deadLetters != nil && q.deadLetters() > *deadLetters:
+	case Kinds[f.Kind].Backlog && deadLetters != nil && q.Messages.DeadLetter > *deadLetters:
 		return DeadLettered
 	case f.Kind == Stopped && g.PausedAt != nil, f.Kind == Lagging && g.LagSeconds > maxLagSeconds && r.hasFinding(g):
 		return Superseded
@@ -78,7 +77,7 @@ func (r *Queues) OutcomeOf(f *Finding, deadLetters *int64) Outcome {
 func ReadBacklogOutcome(read Reader, f *Finding, from, to time.Time) (Outcome, error) {
 	expiries, err := ReadExpiries(read, from, to)
 	switch {
-	case err != nil && !errors.Is(err, errNoExpiryCounts):
+	case err != nil:
 		return Outcome{}, err
 	case slices.ContainsFunc(expiries, func(e Expiry) bool { return e.Queue == f.Queue }):
 		return WorkExpired, nil

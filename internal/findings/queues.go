@@ -43,7 +43,7 @@ type Group struct {
 	Name, Queue, LastError              string
 	Partitions, LagMessages, LagSeconds int64
 	Retrying, BlockedPartitions         int64
-	RateLimitedSeconds                  *int64 // nil from brokers up to 0.6.0
+	RateLimitedSeconds                  int64
 	Stopped, Failing                    bool
 	LastPollAt, PausedAt                *time.Time
 }
@@ -52,13 +52,8 @@ type Group struct {
 type Queue struct {
 	Name                          string
 	Partitions, NoConsumerSeconds int64
-	Messages                      struct {
-		Pending, Delayed int64
-		DeadLetter       *int64 // nil from a broker that does not count them per queue
-	}
+	Messages                      struct{ Pending, Delayed, DeadLetter int64 }
 }
-
-func (q *Queue) deadLetters() int64 { return *cmp.Or(q.Messages.DeadLetter, new(int64)) }
 
 // Queue returns the queue with a name, or nil.
 func (r *Queues) Queue(name string) *Queue {
@@ -145,7 +140,6 @@ func readBlocking(read Reader, groups []Group) (map[[2]string]*wire.BlockedParti
 // queueOptions are the options that the rules depend on.
 type queueOptions struct {
 	DelayedProcessing, WindowBuffer     int64
-	RateLimit                           string
 	DeadLetterQueue, DLQAfterMaxRetries bool
 }
 
@@ -161,17 +155,13 @@ type deliveryDelays struct {
 	byQueue map[string]*int64
 }
 
-// of returns the delay of a group's queue in seconds. It is nil if the queue has a rate limit and the broker does not say how
-// much of the lag that explains.
-func (d *deliveryDelays) of(g *Group) (*int64, error) {
-	queue := g.Queue
+// of returns the delay of a queue in seconds, or nil for a further queue once it has read maxLaggingQueues.
+func (d *deliveryDelays) of(queue string) (*int64, error) {
 	if delay, known := d.byQueue[queue]; known || len(d.byQueue) == maxLaggingQueues {
 		return delay, nil
 	}
 	options, err := readOptions(d.read, queue)
-	if d.byQueue[queue] = nil; options.RateLimit == "" || g.RateLimitedSeconds != nil {
-		d.byQueue[queue] = new(options.DelayedProcessing + options.WindowBuffer)
-	}
+	d.byQueue[queue] = new(options.DelayedProcessing + options.WindowBuffer)
 	return d.byQueue[queue], err
 }
 
@@ -207,10 +197,7 @@ func (g *Group) findings(blocking *wire.BlockedPartition, delays *deliveryDelays
 		add(failing)
 	}
 
-	lag := g.LagSeconds
-	if g.RateLimitedSeconds != nil {
-		lag -= *g.RateLimitedSeconds
-	}
+	lag := g.LagSeconds - g.RateLimitedSeconds
 	groupPage := Page("groups/detail", "group", g.Name, "queue", g.Queue)
 	switch {
 	case g.PausedAt != nil:
@@ -225,7 +212,7 @@ func (g *Group) findings(blocking *wire.BlockedPartition, delays *deliveryDelays
 			Ended: fmt.Sprintf("%s no longer has a backlog without workers on %s", subject, queue),
 		})
 	case lag > maxLagSeconds && blocking == nil && (!g.Failing || g.LagMessages > g.Retrying): // or else the failures explain the lag
-		delay, err := delays.of(g)
+		delay, err := delays.of(g.Queue)
 		if err != nil {
 			return nil, err
 		}
@@ -255,12 +242,12 @@ func unreadQueues(queues []Queue) (all []Finding) {
 }
 
 func deadLetters(queues []Queue) (all []Finding) {
-	slices.SortStableFunc(queues, func(a, b Queue) int { return cmp.Compare(b.deadLetters(), a.deadLetters()) })
+	slices.SortStableFunc(queues, func(a, b Queue) int { return cmp.Compare(b.Messages.DeadLetter, a.Messages.DeadLetter) })
 	for _, q := range queues {
-		if q.deadLetters() > 0 {
+		if q.Messages.DeadLetter > 0 {
 			all = append(all, Finding{
-				ID: ID(DeadLetters, q.Name), Kind: DeadLetters, Severity: Warning, Size: q.deadLetters(), Queue: q.Name, Page: Page("dead-letters", "queue", q.Name),
-				Text: Plural(q.deadLetters(), "dead letter") + " to review in " + Name(q.Name), Ended: Name(q.Name) + " has no more dead letters",
+				ID: ID(DeadLetters, q.Name), Kind: DeadLetters, Severity: Warning, Size: q.Messages.DeadLetter, Queue: q.Name, Page: Page("dead-letters", "queue", q.Name),
+				Text: Plural(q.Messages.DeadLetter, "dead letter") + " to review in " + Name(q.Name), Ended: Name(q.Name) + " has no more dead letters",
 			})
 		}
 	}

@@ -92,7 +92,7 @@ func IDOf(text string) string {
 // Header carries the Reason in a /livez request with a token, and the Verdict in the broker's response.
 const Header = "X-Queengate-Lineage"
 
-// Reason says why a lineage is announced. Brokers of 0.7.0 ignore it.
+// Reason says why a lineage is announced.
 type Reason string
 
 // Reasons.
@@ -108,7 +108,7 @@ type Verdict string
 
 // Verdicts.
 const (
-	Unknown  Verdict = ""         // the broker is unreachable, too old or without its database
+	Unknown  Verdict = ""         // the broker is unreachable or without its database
 	Accepted Verdict = "accepted" // the cell serves this control database
 	Moved    Verdict = "moved"    // Accepted, and it has the last heartbeat of the database that running gateways used before
 	Waiting  Verdict = "waiting"  // it will, if the gateways of the one that it serves stay silent

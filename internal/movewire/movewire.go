@@ -90,7 +90,7 @@ type Message struct {
 	IDs      []int64     `json:"ids,omitzero"`
 	Keys     []string    `json:"keys,omitzero"`
 	After    uuid.UUID   `json:"after,omitzero"`
-	Copy     *Copy       `json:"copy,omitzero"` // nil from brokers of 97016f5
+	Copy     *Copy       `json:"copy,omitzero"`
 	Copies   []Copy      `json:"copies,omitzero"`
 	// TimeoutMS makes the database cancel the step, which would otherwise run on and keep its locks after the caller has left.
 	TimeoutMS int64 `json:"timeout_ms,omitzero"`
@@ -143,7 +143,7 @@ type Broker struct {
 	Database     string    `json:"database"`   // equal for two brokers only if they use one database; a restart changes it
 	MaxBodyBytes int       `json:"max_body_bytes"`
 	Spooled      int       `json:"spooled"`   // messages of the tenant
-	Unordered    bool      `json:"unordered"` // it can serve unordered queues
+	Unordered    bool      `json:"unordered"` // always true; only gateways and commands of 0.10.0 read it
 	Precopy      bool      `json:"precopy"`   // it can copy partitions and cursors before the pause
 	Rescue       bool      `json:"rescue"`    // its database is a restored backup: the setting broker.rescue
 }
@@ -155,7 +155,7 @@ type Size struct {
 	IdleRows  int64 `json:"idle_rows"` // those of them that can probably be copied before it
 	Served    bool  `json:"served"`    // the cell has data of the tenant that no transfer is bringing or deleting
 	Plain     bool  `json:"plain"`     // no queue is encrypted or has encrypted data
-	Unordered bool  `json:"unordered"` // some queue is
+	Unordered bool  `json:"unordered"` // some queue is; only gateways and commands of 0.10.0 read it
 }
 
 // Cursor is a position in the current round.

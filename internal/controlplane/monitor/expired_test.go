@@ -29,8 +29,8 @@ func TestExpiredMessagesAreReportedOnceAnHour(t *testing.T) {
 	}
 	expired := `{"totals":{"unfinishedMsgs":5151},"rows":[` + strings.Join(rows, ",") + `]}`
 
-	if checkAfter(0, `{"totals":{}}`) == nil {
-		t.Error("the response of an older broker was accepted")
+	if checkAfter(0, `{"rows":`) == nil {
+		t.Error("a truncated response was accepted")
 	}
 	unread := asked
 	w.must(checkAfter(5*time.Minute, expired))

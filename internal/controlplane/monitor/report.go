@@ -104,7 +104,7 @@ func (r *reporter) reportSeen(ctx context.Context, old *tracked, f findings.Find
 	var deadLetters *int64
 	if old.kind().Backlog {
 		if q := r.queues.Queue(f.Queue); q != nil {
-			deadLetters = q.Messages.DeadLetter
+			deadLetters = new(q.Messages.DeadLetter)
 		}
 	}
 	next := *old

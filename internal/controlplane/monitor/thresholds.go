@@ -62,16 +62,11 @@ func (m *Monitor) checkThresholds(ctx context.Context, t *target, queues *findin
 		lag.add(data, []int64{g.LagMessages, g.LagSeconds}, eventtext.LagAlert, g.Queue, g.Name)
 	}
 	for _, q := range queues.Queues {
-		if n := q.Messages.DeadLetter; n != nil {
-			dead.add(map[string]any{"dead_letters": *n}, []int64{*n}, eventtext.DeadLetterAlert, q.Name)
-		}
+		n := q.Messages.DeadLetter
+		dead.add(map[string]any{"dead_letters": n}, []int64{n}, eventtext.DeadLetterAlert, q.Name)
 	}
 	for _, w := range t.wants.watchers {
 		err = errors.Join(err, m.updateAlerts(ctx, t.ID, &w, eventtext.LagAlert, lag, w.Thresholds.LagMessages, w.Thresholds.LagSeconds))
-		if w.Thresholds.DeadLetters != nil && len(dead) < len(queues.Queues) {
-			err = errors.Join(err, errors.New("the broker is too old to count dead letters per queue"))
-			continue
-		}
 		err = errors.Join(err, m.updateAlerts(ctx, t.ID, &w, eventtext.DeadLetterAlert, dead, w.Thresholds.DeadLetters))
 	}
 	return err

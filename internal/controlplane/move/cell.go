@@ -109,7 +109,7 @@ func (c *cell) step(ctx context.Context, step movewire.Step) error {
 	return err
 }
 
-// record returns what the cell records of the tenant's transfers, or nil if its broker is too old to say.
+// record returns what the cell records of the tenant's transfers.
 func (c *cell) record(ctx context.Context) (*movewire.Copy, error) {
 	out, err := c.do(ctx, movewire.Message{Step: movewire.Describe})
 	if err != nil {
@@ -185,5 +185,5 @@ func transient(err error) bool {
 	if e, ok := errors.AsType[*cellclient.ResponseError](err); ok {
 		return e.Status >= 500 || e.Status == http.StatusRequestTimeout
 	}
-	return err != nil && !errors.Is(err, cellclient.ErrTooOld)
+	return err != nil
 }

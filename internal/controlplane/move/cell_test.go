@@ -56,3 +56,20 @@ func TestEveryBrokerOfATargetLearnsOfItsFence(t *testing.T) {
 		}
 	}
 }
+
+// A proxy in front of a broker may respond with 404. That says nothing about the tenant's data.
+func TestAStepThatIsNotFoundFailsWithoutRetries(t *testing.T) {
+	t.Parallel()
+	proxy := httptest.NewServer(http.NotFoundHandler())
+	defer proxy.Close()
+	brokers, err := cellclient.Open(t.Context(), "b", ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), []string{proxy.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer brokers.Close()
+	tries := 0
+	c := &cell{Cell: brokers, tenant: uuid.New(), onRetry: func(error) { tries++ }}
+	if held, err := c.record(t.Context()); !hasStatus(err, http.StatusNotFound) || tries != 1 {
+		t.Errorf("got %+v and %v after %d tries, want status 404 after one", held, err, tries)
+	}
+}

@@ -45,7 +45,7 @@ type survey struct {
 	minAhead, maxAhead time.Duration
 }
 
-// survey fails unless every broker responds: one that does not could hold spooled messages, or be too old for the new ids.
+// survey fails unless every broker responds: one that does not could hold spooled messages.
 func (c *cell) survey(ctx context.Context) (*survey, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -144,8 +144,6 @@ func (s *survey) activeKeys() (ids []string) {
 	for _, b := range s.brokers {
 		if b.ActiveKey != "" {
 			ids = append(ids, b.ActiveKey)
-		} else if b.Encrypts { // a broker of 97016f5 does not say which
-			ids = append(ids, b.Keys...)
 		}
 	}
 	slices.Sort(ids)
@@ -178,16 +176,6 @@ func checkKeys(ctx context.Context, source *cell, from, to *survey) error {
 	return to.checkTarget(source.usedKeys(ctx, lacking), false)
 }
 
-// checkUnordered reports a broker of the target that could not serve the tenant's unordered queues.
-func checkUnordered(from, to *survey) error {
-	for address, b := range to.brokers {
-		if from.size.Unordered && !b.Unordered {
-			return fmt.Errorf("the cluster has an unordered queue, which broker %s of cell %s is too old to serve; upgrade it first", address, to.cell)
-		}
-	}
-	return nil
-}
-
 // checkMove asks both cells, and returns the target's survey, or the cause if the move cannot work.
 func checkMove(ctx context.Context, source, target *cell, maxPause time.Duration) (e Estimate, to *survey, err error) {
 	from, err := source.survey(ctx)
@@ -200,9 +188,6 @@ func checkMove(ctx context.Context, source, target *cell, maxPause time.Duration
 	}
 	if from.schema != to.schema {
 		return e, nil, fmt.Errorf("cells %s and %s have different schemas; run queengate migrate on both with the same release", from.cell, to.cell)
-	}
-	if err := checkUnordered(from, to); err != nil {
-		return e, nil, err
 	}
 	if skew := max(from.minAhead-to.maxAhead, to.minAhead-from.maxAhead); skew > maxClockSkew {
 		return e, nil, fmt.Errorf("the database clocks of cells %s and %s differ by %v; want at most %v", from.cell, to.cell, skew.Round(time.Millisecond), maxClockSkew)

@@ -3,7 +3,6 @@ package move
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/google/uuid"
 
@@ -33,8 +32,6 @@ func (c *Clone) reencrypt(ctx context.Context, target *cell, original uuid.UUID,
 		}
 		out, err := target.do(ctx, movewire.Message{Step: movewire.Reencrypt, Original: original, Envelopes: envelopes[:n]})
 		switch {
-		case hasStatus(err, http.StatusBadRequest):
-			return fmt.Errorf("a broker is too old to copy encrypted queues; upgrade the cell: %w", err)
 		case err != nil:
 			return err
 		case len(out.Records) != n:

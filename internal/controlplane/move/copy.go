@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -138,7 +137,7 @@ func (c *copier) openRound(ctx context.Context) error {
 	for after := int64(0); ; {
 		out, err := c.source.do(ctx, movewire.Message{Step: movewire.Track, Number: after})
 		if err != nil || out.Number == 0 {
-			return restartIfUnknown(err)
+			return err
 		}
 		after = out.Number
 	}
@@ -151,15 +150,7 @@ func (c *copier) copyRound(ctx context.Context, throttle chunkFunc) (int, error)
 		return size, err
 	}
 	more, err := c.copy(ctx, movewire.ReadPartitions, false, throttle, c.writePartitions)
-	return size + more, restartIfUnknown(err)
-}
-
-// restartIfUnknown asks for a new attempt if a broker does not know a step, because it was rolled back since the check.
-func restartIfUnknown(err error) error {
-	if hasStatus(err, http.StatusBadRequest) {
-		return fmt.Errorf("%w: %w", errRestart, err)
-	}
-	return err
+	return size + more, err
 }
 
 // errBusy means that a broker was not ready for the pause. Nothing is frozen yet.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/cellclient"
 	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/internal/pg"
 )
@@ -22,9 +21,7 @@ func (m *Mover) PrepareDeletion(ctx context.Context, cluster, tenant uuid.UUID, 
 	}
 	defer c.Close()
 	held, err := c.record(ctx)
-	if errors.Is(err, cellclient.ErrTooOld) || err == nil && (held == nil || held.State == "") {
-		return nil
-	} else if err != nil {
+	if err != nil || held.State == "" {
 		return err
 	}
 	var moving, detached bool

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/cellclient"
 	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
@@ -88,9 +87,6 @@ func copyFromFile(ctx context.Context, j *job, from io.Reader, f *File, as *Impo
 	if err := s.checkTarget(keys, f.Manifest.Encrypted); err != nil {
 		return err
 	}
-	if err := target.all(ctx, func(b *cellclient.Broker) error { return target.checkValidates(ctx, b) }); err != nil {
-		return err
-	}
 	if err := target.receive(ctx); err != nil {
 		return err
 	}
@@ -122,15 +118,6 @@ func copyFromFile(ctx context.Context, j *job, from io.Reader, f *File, as *Impo
 		manifest.LastID = maxHighID
 	}
 	return to.finish(ctx, manifest)
-}
-
-// checkValidates refuses a broker of release 0.3.0, which would trust the file's rows.
-func (c *cell) checkValidates(ctx context.Context, b *cellclient.Broker) error {
-	out, err := c.send(ctx, b, movewire.Message{Step: movewire.Describe})
-	if err == nil && out.Copy == nil {
-		return fmt.Errorf("broker %s of cell %s is too old to validate an import; upgrade the cell", b.Address, c.Slug)
-	}
-	return err
 }
 
 // ExceededLimits returns a line for each limit of the plan that the data of a broker tenant exceeds.

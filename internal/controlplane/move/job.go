@@ -267,7 +267,7 @@ func (j *job) abort(ctx context.Context) (pauseMS *int64) {
 	pauseMS = j.release(ctx)
 	j.untilDone(ctx, j.Target, func(c *cell) error {
 		received, err := c.record(ctx)
-		if err != nil || received != nil && received.State == "ready" && j.Source != "" &&
+		if err != nil || received.State == "ready" && j.Source != "" &&
 			!j.confirms(ctx, j.Source, func(left *movewire.Copy) bool { return !left.Incomplete() }) {
 			return err
 		}
@@ -285,7 +285,7 @@ func (j *job) clean(ctx context.Context) (failure error) {
 		if err != nil {
 			return err
 		}
-		if left != nil && !left.Incomplete() && left.Attempt <= j.Attempt &&
+		if !left.Incomplete() && left.Attempt <= j.Attempt &&
 			!j.confirms(ctx, j.Target, func(received *movewire.Copy) bool { return received.Arrived >= j.Attempt }) {
 			failure = fmt.Errorf("cell %s has lost the cluster's data, so cell %s keeps its copy; run queengate reconcile", j.Target, j.Source)
 			return nil
@@ -302,7 +302,7 @@ func (j *job) clean(ctx context.Context) (failure error) {
 func (j *job) confirms(ctx context.Context, slug string, test func(*movewire.Copy) bool) (confirmed bool) {
 	j.untilDone(ctx, slug, func(c *cell) error {
 		held, err := c.record(ctx)
-		confirmed = err == nil && (held == nil || test(held))
+		confirmed = err == nil && test(held)
 		return err
 	})
 	return confirmed
@@ -333,14 +333,14 @@ func (j *job) tryActivate(ctx context.Context, target *cell) (pauseMS *int64, fa
 	}
 	// A restored control database can hold a job that the target has long finished.
 	received, err := target.record(ctx)
-	if err != nil || received != nil && received.Arrived >= j.Attempt {
+	if err != nil || received.Arrived >= j.Attempt {
 		return nil, nil, err
 	}
 	target.attempt++
 	out, err = target.do(ctx, movewire.Message{Step: movewire.Discard})
 	switch {
-	case received != nil && outdated(err): // a later attempt has discarded the copy
-	case err != nil || received == nil && !out.Done:
+	case outdated(err): // a later attempt has discarded the copy
+	case err != nil:
 		return nil, nil, errors.Join(refusal, err)
 	case !out.Done && j.Source == "":
 		// A restored target has other data of the cluster, which a failed import would delete. reconcile lists it.

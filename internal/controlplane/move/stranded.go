@@ -84,8 +84,7 @@ func (m *Mover) CheckUnneeded(ctx context.Context, slug string, spooled func() (
 	if err != nil {
 		return fmt.Errorf("cannot check cell %s for buffered messages of moved clusters; if it is gone for good, set its status to dead: %w", slug, err)
 	}
-	// Brokers of 97016f5 list the tenants without a count.
-	if waiting += max(found.Number, int64(len(found.Tenants))); waiting > 0 {
+	if waiting += found.Number; waiting > 0 {
 		return fmt.Errorf("cell %s still has %d buffered messages of moved clusters; wait until gateways have forwarded them", slug, waiting)
 	}
 	return nil

@@ -22,13 +22,12 @@ const (
 
 var (
 	errRefused = errors.New(lineage.Refusal + "; if the control database has moved here, run `queengate reconcile --take-over`")
-	errInUse   = errors.New("cannot take the cell over: make the control database that it serves read-only, or stop that database's gateways; " +
-		"brokers must be of 0.8.0 or newer")
+	errInUse   = errors.New("cannot take the cell over: make the control database that it serves read-only, or stop that database's gateways")
 )
 
 // Introduce makes a command's calls to a cell carry the lineage of its control database. It waits while the cell does, and
-// fails if any broker refuses, because a broker of an older release would accept the calls. With takeOver, the cell switches
-// to this database unless gateways still write to the one that it serves.
+// fails if any broker refuses. With takeOver, the cell switches to this database unless gateways still write to the one that
+// it serves.
 func Introduce(ctx context.Context, control *pgxpool.Pool, cell *cellclient.Cell, takeOver bool) error {
 	conn, err := pg.Wrap(control).Acquire(ctx)
 	if err != nil {

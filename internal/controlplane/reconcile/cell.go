@@ -61,8 +61,6 @@ func (c *cell) read(ctx context.Context) error {
 	described, err := c.step(ctx, readTimeout, uuid.Nil, movewire.Message{Step: movewire.Describe})
 	if err != nil {
 		return err
-	} else if described.Copy == nil {
-		return fmt.Errorf("broker %s: %w", c.broker.Address, cellclient.ErrTooOld)
 	}
 	c.database, c.rescue = described.Broker.Database, described.Broker.Rescue
 	for after, more := uuid.Nil, true; more; {
@@ -170,7 +168,7 @@ func (r replica) wipe(ctx context.Context) error {
 // checkUnchanged fails if the cell's database has restarted, or has taken a step for the tenant, since the comparison.
 func (r replica) checkUnchanged(ctx context.Context) error {
 	now, err := r.cell.step(ctx, readTimeout, r.stored.ID, movewire.Message{Step: movewire.Describe})
-	if err == nil && (now.Copy == nil || *now.Copy != r.Copy || now.Broker.Database != r.cell.database) {
+	if err == nil && (*now.Copy != r.Copy || now.Broker.Database != r.cell.database) {
 		err = fmt.Errorf("cell %s has changed since the comparison; run the command again", r.cell.slug)
 	}
 	return err
