@@ -55,7 +55,7 @@ func DefaultOptions() QueueOptions {
 // ConfigureMode says what an omitted option means.
 type ConfigureMode string
 
-// The two modes, and the absent one, which QUEENGATE_CONFIGURE_MODE decides.
+// The two modes, and the absent one, which broker.configure_mode decides.
 const (
 	ConfigureDefault ConfigureMode = ""
 	ConfigureReplace ConfigureMode = "replace"

@@ -28,7 +28,7 @@ func defaultOptions() options {
 func RequireScheduling() Option { return func(o *options) { o.requireScheduling = true } }
 
 // LeaseAsyncCommit lets a bundle that only grants leases commit without waiting for the disk
-// (QUEENGATE_LEASE_ASYNC_COMMIT). A crash of the database may then forget a lease it granted, and two
+// (broker.lease_async_commit). A crash of the database may then forget a lease it granted, and two
 // workers overlap on one batch; the test of the lease at the ack still protects the cursor. A seal that is forgotten
 // is made again. Every other move of a cursor, registrations and seeds always wait.
 func LeaseAsyncCommit(on bool) Option { return func(o *options) { o.leaseAsync = on } }

@@ -75,6 +75,19 @@ func TestMistakesOfTheCallerAreNamedWithStatus2(t *testing.T) {
 	}
 }
 
+func TestARemovedVariableStopsTheStartAndTheCheck(t *testing.T) {
+	t.Parallel()
+	for name, value := range map[string]string{"QUEENGATE_CONFIGURE_MODE": "merge", "QUEENGATE_LEASE_ASYNC_COMMIT": "true"} {
+		for _, args := range [][]string{{"broker"}, {"check-config", "broker"}} {
+			var out, errs strings.Builder
+			status := app(t.Context(), args, []string{name + "=" + value}, &out, &errs)
+			if want := "environment " + name + ": no such setting"; status != 2 || !strings.Contains(errs.String(), want) {
+				t.Errorf("%v: got status %d and %q, want 2 and %q", args, status, errs.String(), want)
+			}
+		}
+	}
+}
+
 func TestTheFormsOfAskingChangeNothing(t *testing.T) {
 	t.Parallel()
 	for rule, tc := range map[string]struct {

@@ -246,7 +246,7 @@ func TestQueenVariablesBecomeAddresses(t *testing.T) {
 	c := defaults()
 	_, err := settings(c).Load("broker", nil, []string{
 		"PORT=7000", "PG_HOST=db.example", "PG_USER=queen", "PG_PASSWORD=p@ss/word", "PG_DB=mq", "PG_USE_SSL=true", "DB_POOL_SIZE=50",
-		"PXDB_HOST=control.example", "DEFAULT_SUBSCRIPTION_MODE=all", "QUEENGATE_CONFIGURE_MODE=merge", "QUEENGATE_BROKER_CELL_KEYS=key.pem",
+		"PXDB_HOST=control.example", "DEFAULT_SUBSCRIPTION_MODE=all", "QUEENGATE_BROKER_CELL_KEYS=key.pem",
 		"QUEEN_PROXY_SHUTDOWN_DRAIN_MS=1500",
 	}, io.Discard, nil)
 	if err != nil {
@@ -257,7 +257,6 @@ func TestQueenVariablesBecomeAddresses(t *testing.T) {
 		"postgres.dsn":             {c.Postgres.DSN.Reveal(), "postgres://queen:p%40ss%2Fword@db.example:5432/mq"},
 		"postgres.control_dsn":     {c.ControlDatabase().DSN.Reveal(), "postgres://postgres:@control.example:5432/queen_proxy?sslmode=disable"},
 		"broker.subscription_mode": {c.Broker.SubscriptionMode, "all"},
-		"broker.configure_mode":    {c.Broker.ConfigureMode, "merge"},
 		"gateway.drain_time":       {c.Gateway.DrainTime.String(), "1.5s"},
 	} {
 		if is[0] != is[1] {
