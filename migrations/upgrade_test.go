@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -207,5 +209,35 @@ func TestAMigrationIsNotLostToALongTransaction(t *testing.T) {
 	}
 	if err := migrations.Check(ctx, conn.PgConn(), migrations.Broker); err != nil {
 		t.Error(err)
+	}
+}
+
+// A form that leaves the routine files must also be dropped in zz_removed.sql, or it stays in every existing database.
+func TestAnUpgradedDatabaseHasTheRoutinesOfANewOne(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	const listRoutines = `SELECT string_agg(oid::regprocedure::text, E'\n' ORDER BY oid::regprocedure::text)
+		FROM pg_proc WHERE pronamespace = 'queen'::regnamespace`
+	want := queryText(t, connect(t, migrations.Broker), listRoutines)
+	dumps, err := filepath.Glob("testdata/broker-*.sql")
+	if err != nil || len(dumps) == 0 {
+		t.Fatalf("found %d databases of releases: %v", len(dumps), err)
+	}
+	for _, file := range dumps {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			t.Parallel()
+			dump, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			conn := connect(t)
+			exec(t, conn, string(dump))
+			if err := migrations.Apply(t.Context(), conn.Config(), migrations.Broker); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(want, queryText(t, conn, listRoutines)); diff != "" {
+				t.Errorf("the routines differ (-new +upgraded):\n%s", diff)
+			}
+		})
 	}
 }

@@ -67,7 +67,7 @@ func TestTablesStayBounded(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	s, ctx := newService(t, pgtest.New(t, migrations.Gateway)), t.Context()
-	must(t, s.db.exec(ctx, `SELECT queengate.start_session(u, int4send(i), 'password', '', '', '1h'),
+	must(t, s.db.exec(ctx, `SELECT queengate.start_session(u, int4send(i), 'password', '', '', '1h', NULL, NULL),
 			queengate.issue_reset(u, int4send(i), '1h', NULL, NULL), queengate.count_attempt('login', 'client', 'a@example.com')
 		FROM queengate.create_operator('a@example.com') u, generate_series(1, 105) i`))
 	for table, live := range map[string]int{"sessions": 100, "login_links": 1, "login_attempts": 2} {

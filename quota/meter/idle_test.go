@@ -74,7 +74,8 @@ func TestIdleUsageIsExactInEveryPeriod(t *testing.T) {
 			w.exec("INSERT INTO public.sent VALUES ($1, $2, $3, $4)", u.At, u.Op, u.Requests, u.Retained)
 		}
 		if w.must(j.Flush(t.Context())); round%2 == 1 {
-			w.exec("DO $$ BEGIN WHILE queengate.roll_up_usage(2) LOOP END LOOP; END $$")
+			w.exec(`DO $$ BEGIN
+				WHILE queengate.roll_up_usage(2, '00000000-0000-0000-0000-000000000000') IS NOT NULL LOOP END LOOP; END $$`)
 			w.want(0, "SELECT count(*) FROM queengate.usage_idle WHERE pending AND hour < now() AT TIME ZONE 'UTC' - interval '70 minutes'")
 		}
 		if round%4 == 3 {

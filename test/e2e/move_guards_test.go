@@ -51,7 +51,8 @@ func testMaxPause(t *testing.T, s *twoCells) {
 func testMoveWithOldGateway(t *testing.T, s *twoCells) {
 	c := s.newMovable(t)
 	id := c.startSlowMove("second")
-	s.exec(t, `SELECT queengate.announce_gateway('old', 'none'); UPDATE queengate.running_gateways SET seen_at = 'infinity' WHERE gateway = 'old'`)
+	s.exec(t, `SELECT queengate.announce_gateway('old', 'none', 0);
+		UPDATE queengate.running_gateways SET seen_at = 'infinity' WHERE gateway = 'old'`)
 	defer s.exec(t, `SELECT queengate.retire_gateway('old')`)
 	if job := c.awaitState(id, "failed"); !strings.Contains(job.Error, "upgrade all gateways") || job.PauseMS != nil {
 		t.Errorf("the job ended as %+v", job)

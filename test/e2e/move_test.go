@@ -256,8 +256,8 @@ func testMoveFence(t *testing.T, s *twoCells) {
 
 	// A broker that has not heard of the move meets the fence in the database.
 	for _, sql := range []string{
-		"SELECT queen.provision($1, '{q}', '{p}', NULL, NULL)",
-		"SELECT queen.register_group($1, 'g', 'q', 'all', NULL, false, 10)",
+		"SELECT queen.provision($1, '{q}', '{p}', NULL, NULL, NULL, false, 0)",
+		"SELECT queen.register_group($1, 'g', 'q', 'all', NULL, false, 10, NULL)",
 		"SELECT queen.kv_apply($1, '{}', '{n}', '{k}', '{1}', '{NULL}', '{NULL}', 1, '{100,100}')",
 		"INSERT INTO queen.ephemeral_queues VALUES ($1, 'q', '{}')",
 	} {
@@ -265,7 +265,8 @@ func testMoveFence(t *testing.T, s *twoCells) {
 			t.Errorf("%s: got %v, want the fence's refusal", sql, err)
 		}
 	}
-	if status := c.number("local", fmt.Sprintf("SELECT status FROM queen.push_bundle(true, '{%d}', '{1}', '{1}', '{0}', '{0}', ARRAY[$1::uuid], '{x}', '{x}')", partition)); status != 3 {
+	const push = "SELECT status FROM queen.push_bundle(true, '{%d}', '{1}', '{1}', '{0}', '{0}', ARRAY[$1::uuid], '{x}', '{x}', NULL, NULL)"
+	if status := c.number("local", fmt.Sprintf(push, partition)); status != 3 {
 		t.Errorf("a push to a known partition has the status %d, want 3 (missing)", status)
 	}
 	c.wantNothingIn("local")

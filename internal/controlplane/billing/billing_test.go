@@ -267,7 +267,7 @@ func TestStatementsMatchAnIndependentCalculation(t *testing.T) {
 				if random.IntN(6000) == 0 {
 					w.save(batch...)
 					batch = nil
-					w.exec("SELECT queengate.roll_up_usage(500)") // the rest stays pending
+					w.exec("SELECT queengate.roll_up_usage(500, '00000000-0000-0000-0000-000000000000')") // the rest stays pending
 					w.setClock(now)
 					if plan, k := []string{"free", "dev", "pro"}[random.IntN(3)], clusters[random.IntN(2)]; plan != k.plan {
 						w.exec("SELECT queengate.assign_plan($1, $2)", k.id, plan)
@@ -341,7 +341,7 @@ func TestDeletedTenantIsBilledAndKeepsItsStatements(t *testing.T) {
 	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", w.tenant)
 	w.setClock(w.date("2040-06-12 00:00"))
 	w.exec("SELECT queengate.delete_tenant($1, true)", w.tenant)
-	w.exec("UPDATE queengate.deleted_tenants SET deleted_at = queengate.billing_clock(); SELECT queengate.roll_up_usage(100)")
+	w.exec("UPDATE queengate.deleted_tenants SET deleted_at = queengate.billing_clock(); SELECT queengate.roll_up_usage(100, '00000000-0000-0000-0000-000000000000')")
 
 	w.closeAt(w.date("2040-07-01 00:04"))
 	w.wantStatements()

@@ -215,7 +215,7 @@ func compareBills(t *testing.T, change func(generator, event) []event, check fun
 		w.play(fmt.Sprint("with-", seed), slices.Concat(events, extra))
 		w.play(fmt.Sprint("without-", seed), slices.Concat(events, slices.DeleteFunc(extra, func(e event) bool { return e.usage == nil })))
 	}
-	w.exec("SELECT queengate.roll_up_usage(500)") // the rest stays pending
+	w.exec("SELECT queengate.roll_up_usage(500, '00000000-0000-0000-0000-000000000000')") // the rest stays pending
 	w.setClock(w.date("2040-04-01 00:05"))
 	if err := closeMonths(t.Context(), w.pool); err != nil {
 		t.Fatal(err)

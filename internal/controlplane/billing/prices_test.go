@@ -61,7 +61,7 @@ func TestStatementsAreExactWhateverHappensDuringAPriceChange(t *testing.T) {
 		for _, c := range cases {
 			w.save(pushed(c.cluster, now, 1e6), pushed(c.cluster, w.date("2040-06-10 23:59"), 7e6))
 		}
-		w.exec("SELECT queengate.roll_up_usage(1000)")
+		w.exec("SELECT queengate.roll_up_usage(1000, '00000000-0000-0000-0000-000000000000')")
 	}
 	w.setClock(w.date("2040-06-26 00:00"))
 	for _, c := range cases {
@@ -131,7 +131,7 @@ func TestUsageThatIsSavedWhileItsClusterIsRepricedIsBilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // as a gateway of 0.7.0
-		w.exec("SELECT queengate.roll_up_usage(1000), queengate.start_due_deletions()")
+		w.exec("SELECT queengate.roll_up_usage(1000, '00000000-0000-0000-0000-000000000000'), queengate.start_due_deletions()")
 	}
 	wantCost("12.00")
 }

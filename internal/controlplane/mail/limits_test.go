@@ -134,19 +134,6 @@ func TestOnlyRecoveryIsGoodNews(t *testing.T) {
 	}
 }
 
-func TestGatewayOfThePreviousReleaseObeysTheNewLimits(t *testing.T) {
-	s := newMailServer(t)
-	s.reachLimit()
-	s.signUp("new@example.com")
-	s.raise("stopped_group", "Lost", "outcome", "expired")
-	const send = `SELECT concat_ws(' ', address, sent_today, events#>>'{0,type}') FROM queengate.claim_mail('1 minute'),
-		queengate.record_mail(address, mailbox_topic, leased_until, ARRAY[(events#>>'{0,id}')::bigint], today_ends - now())`
-	wantRows(t, s.query(send), "ann@example.com 19 finding.opened")
-	wantRows(t, s.query(send))
-	s.raise("failing_jobs", "Real")
-	s.wantMail(needsAttention, "new: Link")
-}
-
 func TestMutingOneFinding(t *testing.T) {
 	s := newMailServer(t)
 	s.choose("vic", true, nil, nil)

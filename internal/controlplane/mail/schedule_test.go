@@ -48,11 +48,6 @@ func TestRefusedAddressesPauseNobodyElse(t *testing.T) {
 	s.signUp("new@example.com")
 	s.raise("dead_letters", "Problem")
 	wantRows(t, s.order(sender, 1, nil), "new")
-
-	// Gateways of 0.7.0 get untried email first too.
-	s.signUp("next@example.com")
-	wantRows(t, s.query("SELECT email FROM queengate.claim_link_mail('1 minute', '')"), "next@example.com")
-	wantRows(t, s.query("SELECT address FROM queengate.claim_notification('1 minute', true)"), "ann@example.com")
 }
 
 func TestCriticalAlertsGoFirstAndTenantsTakeTurns(t *testing.T) {

@@ -36,7 +36,7 @@ func (s *mailServer) wantBody(m smtptest.Message, parts ...string) {
 
 func TestChangesToALoginAreMailedToItsUser(t *testing.T) {
 	s := newSecurityServer(t)
-	s.change("vic", "vic", "begin_totp(u.id, 'secret')")
+	s.change("vic", "vic", "begin_totp(u.id, NULL, 'secret')")
 	for _, step := range [][2]string{
 		{"set_password(u.id, repeat('n', 20), NULL)", "A new password was set for your login"},
 		{"enable_totp(u.id, NULL)", "Two-factor authentication was turned on for your login"},
@@ -60,7 +60,6 @@ func TestChangesToALoginAreMailedToItsUser(t *testing.T) {
 		s.wantMail("vic: Security notice: " + step[1])
 	}
 	s.change("ann", "vic", "delete_user(u.id)")
-	wantRows(t, s.query("SELECT address FROM queengate.claim_mail('1 minute')"))               // as a gateway of 0.6.0
 	s.wantBody(s.wantMail("vic: Security notice: Your login was deleted"), "By: the operator") // ann is not of vic's tenant
 }
 
@@ -110,7 +109,8 @@ func TestAdminsAreMailedWhenAClusterChangesTheirRights(t *testing.T) {
 
 func TestRequiringASecondFactorIsMailedToAllMembers(t *testing.T) {
 	s := newSecurityServer(t)
-	s.change("sam", "sam", "begin_totp(u.id, 'secret'), queengate.enable_totp(u.id, NULL), queengate.set_recovery_codes(u.id, ARRAY[sha256('a')])")
+	s.change("sam", "sam", `begin_totp(u.id, NULL, 'secret'), queengate.enable_totp(u.id, NULL),
+		queengate.set_recovery_codes(u.id, ARRAY[sha256('a')])`)
 	s.wantMail("sam: Security notice: Two-factor authentication was turned on for your login (and 1 more)")
 	s.change("sam", "sam", "set_totp_requirement(u.tenant_id, true)")
 	const subject = ": Security notice: acme now requires two-factor authentication"

@@ -49,7 +49,7 @@ func TestStorageThresholdIsReportedAgainOnlyAfterUsageFalls(t *testing.T) {
 	w := newWorld(t)
 	h := w.hook(w.acme)
 	for _, used := range []int{799, 800, 760, 810, 1000, 1001, 849, 900} {
-		w.query("SELECT queengate.raise_storage_events($1, $2, 1000)", w.acme, used)
+		w.query("SELECT queengate.raise_quota_events($1, 'storage', $2, 1000)", w.acme, used)
 	}
 	h.want("data->'percent', data->'used'", "80 800", "90 1000", "100 1000", "90 900")
 }

@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/queengate/queengate/internal/findings"
 )
 
 const (
@@ -195,48 +193,4 @@ func TestRememberedFindingsAreBoundedAndHideNoNewOne(t *testing.T) {
 		}
 	}
 	wantRows(t, w.query("SELECT count(*)::text FROM queengate.webhook_deliveries"), fmt.Sprint(14*maxPresent))
-}
-
-// The statements are those of 0.6.0.
-func TestNothingIsSentTwiceBesideThePreviousRelease(t *testing.T) {
-	s := newMailServer(t)
-	h, m := s.listen(s.acme, findingEvents), s.gateway()
-	f := findings.Finding{ID: findings.ID(findings.FailingJobs, "q", "g"), Kind: findings.FailingJobs, Severity: findings.Critical, Queue: "q", Group: "g"}
-	move := func(from, to, event string) {
-		s.query(`SELECT CASE WHEN queengate.move_finding($1, $2, 'queues', $3, $4, $5) THEN (SELECT queengate.raise_finding_event($1, $6, $7, true) WHERE $6 <> '') END`,
-			s.acme, f.ID, from, to, f, event, map[string]string{"finding_id": f.ID, "kind": f.Kind, "cluster": "acme"})
-	}
-	const leads = "SELECT task FROM unnest($1::text[]) task WHERE queengate.take_lease(task, 'old', '40 s') IS NOT NULL"
-	both := []string{"finding_checks", "webhook_checks"}
-
-	wantRows(t, s.query(leads, both), both...)
-	move(absent, pending, "")
-	move(pending, open, "finding.opened")
-	s.wantMail("ann: acme needs attention")
-	if s.show(failingGroup, 2, m); len(s.requests) > 0 {
-		t.Errorf("without the lease, the gateway sent %v", s.requests)
-	}
-	wantRows(t, s.query(leads, both[1:]), "webhook_checks")
-	s.pass(1, m)
-	wantRows(t, s.query(leads, both))
-	s.pass(4, m)
-	s.show("", 4, m)
-	move(ending, absent, "finding.resolved") // too late
-	h.take(changes, "opened failing_jobs", "resolved failing_jobs recovered")
-
-	// The all-clear is still held back when the old gateway reports a whole further occurrence.
-	move(absent, pending, "")
-	move(pending, open, "finding.opened")
-	move(open, ending, "")
-	move(ending, absent, "finding.resolved")
-	s.collect()
-	s.advance(time.Hour)
-	s.pass(2, m)
-	s.wantMail()
-	h.take(changes, "opened failing_jobs", "resolved failing_jobs")
-
-	// It would end a finding of one of its own sources, and would read a cluster at every check for one that is not open.
-	s.expired = `{"queueName":"q","unfinishedMsgs":1}`
-	s.pass(1, s.gateway())
-	wantRows(t, s.query("SELECT source || ' ' || state FROM queengate.findings"), "retention open")
 }
