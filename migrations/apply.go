@@ -36,7 +36,8 @@ var ErrBusy = errors.New("another process has been migrating the database for " 
 
 // Apply brings the database to the newest schema of the set. It waits for another process that is doing the same (up to
 // five minutes, then ErrBusy) and gives way to long transactions, up to twenty times per migration. Statements have no
-// bound of their own. A schema that a newer program has made is left as it is.
+// bound of their own. The next release's schema is left as it is. It changes nothing if it returns ErrTooOld or
+// ErrServersRunning.
 //
 // The routines change in one transaction, after the numbered migrations. If Apply fails or is interrupted, the previous
 // release keeps working, and another call continues.
@@ -61,6 +62,10 @@ func apply(ctx context.Context, cfg *pgx.ConnConfig, set Set, turn time.Duration
 	}
 	defer conn.ExecContext(context.WithoutCancel(ctx), "SELECT pg_advisory_unlock($1)", lockID)
 
+	err = conn.Raw(func(dc any) error { return checkServersStopped(ctx, dc.(*stdlib.Conn).Conn(), set) })
+	if err != nil {
+		return err
+	}
 	if err := applyNumbered(ctx, db, set); err != nil {
 		return err
 	}
@@ -155,8 +160,8 @@ func replaceRoutines(ctx context.Context, tx pgx.Tx, set Set) error {
 		return fmt.Errorf("routines: %w", err)
 	}
 	conn := tx.Conn().PgConn()
-	have, generation, err := appliedRoutines(ctx, conn, set)
-	if err != nil || generation > generations[set] {
+	have, stored, err := appliedRoutines(ctx, conn, set)
+	if err != nil || stored > generation {
 		return err
 	}
 	changed := map[string]string{}
@@ -169,8 +174,8 @@ func replaceRoutines(ctx context.Context, tx pgx.Tx, set Set) error {
 		}
 		changed[r.name] = r.hash
 	}
-	if generation < generations[set] {
-		changed[set.generation()] = strconv.Itoa(generations[set])
+	if stored < generation {
+		changed[set.generationRow()] = formatGeneration(stored)
 	}
 	if len(changed) == 0 {
 		return nil
@@ -184,16 +189,4 @@ func replaceRoutines(ctx context.Context, tx pgx.Tx, set Set) error {
 		return fmt.Errorf("save the hashes of the routines: %w", err)
 	}
 	return nil
-}
-
-// generationOf reads a generation as it is stored; "" is 0, before there were any.
-func generationOf(text string) (int, error) {
-	if text == "" {
-		return 0, nil
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		return 0, fmt.Errorf("routines: the generation is %q, which is no number", text)
-	}
-	return n, nil
 }

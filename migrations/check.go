@@ -10,11 +10,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// ErrOutdated says that a database lacks what this program needs. A newer schema than its own is fine.
+// ErrOutdated says that a database lacks what this program needs. The next release's schema is fine.
 var ErrOutdated = errors.New("the schema is older than this program")
 
 // Check returns nil when the database of conn has at least the schema of the set that this program knows, an error that is
-// ErrOutdated and says what to do when it has less, and any other error when it cannot tell. Two reads, no lock.
+// ErrOutdated and says what to do when it has less, ErrTooOld when it is two releases ahead, and any other error when it
+// cannot tell. Two reads, no lock.
 func Check(ctx context.Context, conn *pgconn.PgConn, set Set) error {
 	const remedy = "run `queengate migrate` first"
 	rows, err := read(ctx, conn, "SELECT max(version_id)::text FROM "+set.table()+" WHERE is_applied")
@@ -31,12 +32,12 @@ func Check(ctx context.Context, conn *pgconn.PgConn, set Set) error {
 	if version < set.newest() {
 		return fmt.Errorf("%w: it is at migration %d, and %d is needed; %s", ErrOutdated, version, set.newest(), remedy)
 	}
-	have, generation, err := appliedRoutines(ctx, conn, set)
-	if err != nil || generation > generations[set] {
+	have, stored, err := appliedRoutines(ctx, conn, set)
+	if err != nil || stored > generation {
 		return err
 	}
-	if generation < generations[set] {
-		return fmt.Errorf("%w: its routines are of generation %d, and %d is needed; %s", ErrOutdated, generation, generations[set], remedy)
+	if stored < generation {
+		return fmt.Errorf("%w: its routines are of generation %d, and %d is needed; %s", ErrOutdated, stored, generation, remedy)
 	}
 	var stale []string
 	for _, r := range set.routines() {
@@ -51,7 +52,7 @@ func Check(ctx context.Context, conn *pgconn.PgConn, set Set) error {
 }
 
 // appliedRoutines returns the hashes of the set's routine files in the database, by name, and their generation.
-func appliedRoutines(ctx context.Context, conn *pgconn.PgConn, set Set) (hashes map[string]string, generation int, err error) {
+func appliedRoutines(ctx context.Context, conn *pgconn.PgConn, set Set) (hashes map[string]string, stored int, err error) {
 	rows, err := read(ctx, conn, "SELECT name, hash FROM public.queengate_routines WHERE name LIKE '"+string(set)+"/%'")
 	if err != nil && state(err) != "42P01" {
 		return nil, 0, fmt.Errorf("see which %s routines there are: %w", set, err)
@@ -60,8 +61,8 @@ func appliedRoutines(ctx context.Context, conn *pgconn.PgConn, set Set) (hashes 
 	for _, row := range rows {
 		hashes[row[0]] = row[1]
 	}
-	generation, err = generationOf(hashes[set.generation()])
-	return hashes, generation, err
+	stored, err = parseGeneration(hashes[set.generationRow()])
+	return hashes, stored, err
 }
 
 // read returns the rows of a query as text.

@@ -4,14 +4,6 @@ package migrations
 var (
 	ApplyWithin = apply
 	GivingWay   = givingWay
-	Generations = generations
 )
 
-// Routines returns the names of the set's routine files and their hashes.
-func Routines(set Set) map[string]string {
-	out := map[string]string{}
-	for _, r := range set.routines() {
-		out[r.name] = r.hash
-	}
-	return out
-}
+const Generation = generation

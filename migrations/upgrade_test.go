@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -37,41 +36,6 @@ func exec(t *testing.T, conn *pgx.Conn, sql string) {
 	}
 }
 
-// A routine that changes and keeps its generation would be put back by whichever older broker starts last.
-func TestChangedRoutinesHaveANewGeneration(t *testing.T) {
-	t.Parallel()
-	conn := connect(t)
-	schema, err := os.ReadFile("testdata/broker-dc63df6.sql")
-	if err != nil {
-		t.Fatal(err)
-	}
-	exec(t, conn, string(schema))
-	rows, err := conn.Query(t.Context(), "SELECT name, hash FROM public.queengate_routines WHERE name LIKE 'broker/%'")
-	if err != nil {
-		t.Fatal(err)
-	}
-	before := map[string]string{}
-	var name, hash string
-	if _, err := pgx.ForEachRow(rows, []any{&name, &hash}, func() error { before[name] = hash; return nil }); err != nil {
-		t.Fatal(err)
-	}
-	generation := 0 // there were none at first
-	if text, ok := before["broker/generation"]; ok {
-		if generation, err = strconv.Atoi(text); err != nil {
-			t.Fatal(err)
-		}
-	}
-	var changed []string
-	for name, hash := range migrations.Routines(migrations.Broker) {
-		if before[name] != hash {
-			changed = append(changed, name)
-		}
-	}
-	if got := migrations.Generations[migrations.Broker]; len(changed) > 0 && got <= generation {
-		t.Errorf("%v changed since the last release, whose generation is %d: want a higher one than %d", changed, generation, got)
-	}
-}
-
 func TestTheSchemaIsCheckedBeforeItIsUsed(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
@@ -88,7 +52,7 @@ func TestTheSchemaIsCheckedBeforeItIsUsed(t *testing.T) {
 		"routines from before there were any":     {"DELETE FROM public.queengate_routines WHERE name = 'broker/generation'", "generation 0"},
 		"no routines":                             {"DROP TABLE public.queengate_routines", "generation 0"},
 		"a routine differs":                       {routines + "'x' WHERE name = 'broker/routines/push.sql'", "broker/routines/push.sql differ"},
-		"a routine of a newer generation":         {routines + "CASE WHEN name LIKE '%/generation' THEN '999' ELSE 'x' END", ""},
+		"a routine of a newer generation":         {routines + "CASE WHEN name LIKE '%/generation' THEN (hash::int + 1)::text ELSE 'x' END", ""},
 		"the generation is no number":             {routines + "'x' WHERE name = 'broker/generation'", "no number"},
 		"the other schema is no business of ours": {"DROP TABLE public.queengate_gateway_version", ""},
 	} {
@@ -113,7 +77,7 @@ func TestAnOlderProgramLeavesANewerSchemaAlone(t *testing.T) {
 	t.Parallel()
 	conn := connect(t, migrations.Broker)
 	exec(t, conn, `INSERT INTO public.queengate_broker_version (version_id, is_applied) VALUES (90000, true);
-UPDATE public.queengate_routines SET hash = CASE WHEN name LIKE '%/generation' THEN '999' ELSE 'newer' END;
+UPDATE public.queengate_routines SET hash = CASE WHEN name LIKE '%/generation' THEN (hash::int + 1)::text ELSE 'newer' END;
 CREATE OR REPLACE FUNCTION queen.safe_time(OUT at timestamptz, OUT degraded boolean) LANGUAGE sql AS 'SELECT NULL::timestamptz, true'`)
 	state := func() (out string) {
 		if err := conn.QueryRow(t.Context(), `SELECT (SELECT string_agg(name || hash, ' ' ORDER BY name) FROM public.queengate_routines)

@@ -21,7 +21,7 @@ cp deploy/helm/queengate/values.yaml "deploy/testdata/values-$commit.yaml"
 echo "$version $commit" >>scripts/releases.txt
 
 generation=$(grep -vc '^#' scripts/releases.txt)
-perl -pi -e "s/^const generation = .*/const generation = $generation/" migrations/migrations.go
+perl -pi -e "s/^const generation = .*/const generation = $generation/" migrations/generation.go
 
 perl -pi -e "s/\Q$version\E/$next/g" deploy/helm/queengate/Chart.yaml docs/guides/installing-sdks.md sdk/python/queengate/_version.py
 perl -pi -e "s/^version = .*/version = \"$next\"/" sdk/python/pyproject.toml

@@ -96,7 +96,7 @@ func (p *process) openQueueDatabase(ctx context.Context) (*queueDatabase, error)
 
 // transient reports whether err is an outage, which may end without an operator's help.
 func transient(err error) bool {
-	return err != nil && pg.Away(err) && !errors.Is(err, migrations.ErrOutdated)
+	return err != nil && pg.Away(err) && !errors.Is(err, migrations.ErrOutdated) && !errors.Is(err, migrations.ErrTooOld)
 }
 
 // databaseRetry is the pause between attempts to reach a database that was unavailable at the start.

@@ -1,0 +1,86 @@
+package migrations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// generation numbers the routines, which have no order of their own. It is the number of releases before this one, so a
+// program can tell how many releases lie between itself and a database. make record-release raises it.
+const generation = 10
+
+// ErrTooOld means that the database is two or more releases ahead, and may lack routines that this program calls.
+var ErrTooOld = errors.New("this program is too old for the database: install the release that migrated it")
+
+// ErrServersRunning means that a migration would skip a release, and remove routines that a running server may call.
+var ErrServersRunning = errors.New("an upgrade that skips a release needs all gateways and brokers stopped")
+
+// stopWait is how long servers that are stopping get to close their sessions.
+const stopWait = 10 * time.Second
+
+// servers has the application_name of the sessions that call each set's routines.
+var servers = map[Set][]string{
+	Broker:  {"queengate-broker", "queengate-engine"},
+	Gateway: {"queengate-gateway"},
+}
+
+// skipsRelease reports whether a database of this generation is older than the last release. A new one has generation 0.
+func skipsRelease(stored int) bool { return stored > 0 && stored < generation-1 }
+
+// formatGeneration returns the text that replaces a stored generation.
+//
+// Programs up to 0.10.0 accept every higher number. They refuse any other text, and quote it in their error. An installation
+// that skips 0.10.0 needs none of them any more, so its text has a notice that keeps them from starting.
+func formatGeneration(stored int) string {
+	if skipsRelease(stored) {
+		return fmt.Sprintf("%d (%v)", generation, ErrTooOld)
+	}
+	return strconv.Itoa(generation)
+}
+
+// parseGeneration reads a stored generation, which is empty in a new database. It can return ErrTooOld.
+func parseGeneration(text string) (int, error) {
+	if text == "" {
+		return 0, nil
+	}
+	digits, _, _ := strings.Cut(text, " ")
+	stored, err := strconv.Atoi(digits)
+	if err != nil {
+		return 0, fmt.Errorf("routines: the generation is %q, which is no number", text)
+	}
+	if stored > generation+1 {
+		return 0, ErrTooOld
+	}
+	return stored, nil
+}
+
+const listServers = `SELECT coalesce(string_agg(DISTINCT concat_ws(' at ', application_name, host(client_addr)), ', '), '')
+FROM pg_stat_activity WHERE datname = current_database() AND application_name = ANY ($1)`
+
+// checkServersStopped returns ErrServersRunning if the migration skips a release while servers stay connected.
+func checkServersStopped(ctx context.Context, conn *pgx.Conn, set Set) error {
+	_, stored, err := appliedRoutines(ctx, conn.PgConn(), set)
+	if err != nil || !skipsRelease(stored) {
+		return err
+	}
+	deadline := time.Now().Add(stopWait)
+	for {
+		var connected string
+		if err := conn.QueryRow(ctx, listServers, servers[set]).Scan(&connected); err != nil {
+			return fmt.Errorf("look for running servers: %w", err)
+		}
+		if connected == "" {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%w; still connected: %s (see docs/operations/upgrading.md#from-an-older-release)", ErrServersRunning, connected)
+		}
+		time.Sleep(100 * time.Millisecond) // the next query notices the end of ctx
+	}
+}
