@@ -13,7 +13,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 )
 
-// storageKey returns a key in certmagic's layout. Its challenge handlers read that layout, and so do older gateways.
+// storageKey returns a key in certmagic's layout. Its challenge handlers read that layout, and stored accounts are in it.
 func (c *acmeClient) storageKey(folder string, names ...string) string {
 	key := path.Join("acme", certmagic.StorageKeys.Safe(c.inbound.IssuerKey()), folder)
 	for _, name := range names {

@@ -22,7 +22,6 @@ func TestMoveGuards(t *testing.T) {
 	s := startTwoCells(t)
 	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
 	t.Run("a freeze that hangs ends with the maximum pause", func(t *testing.T) { testMaxPause(t, s) })
-	t.Run("an old gateway prevents a pause", func(t *testing.T) { testMoveWithOldGateway(t, s) })
 	t.Run("only the keys of the data are needed", func(t *testing.T) { testMoveKeys(t, s) })
 	url, _ := s.startBroker(t, "second", s.dsn["second"], ownKey)
 	s.asOperator(t).want(200, "PATCH /cells/second", m{"base_url": url})
@@ -46,18 +45,6 @@ func testMaxPause(t *testing.T, s *twoCells) {
 		t.Errorf("got the messages %q", got)
 	}
 	s.exec(t, `DROP FUNCTION hang CASCADE`)
-}
-
-func testMoveWithOldGateway(t *testing.T, s *twoCells) {
-	c := s.newMovable(t)
-	id := c.startSlowMove("second")
-	s.exec(t, `SELECT queengate.announce_gateway('old', 'none', 0);
-		UPDATE queengate.running_gateways SET seen_at = 'infinity' WHERE gateway = 'old'`)
-	defer s.exec(t, `SELECT queengate.retire_gateway('old')`)
-	if job := c.awaitState(id, "failed"); !strings.Contains(job.Error, "upgrade all gateways") || job.PauseMS != nil {
-		t.Errorf("the job ended as %+v", job)
-	}
-	c.operator.do("POST /clusters/"+c.slug+"/move", m{"cell": "second", "force": true}).shows(t, 409, "upgrade all gateways")
 }
 
 func testMoveKeys(t *testing.T, s *twoCells) {

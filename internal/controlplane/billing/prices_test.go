@@ -76,13 +76,11 @@ func TestStatementsAreExactWhateverHappensDuringAPriceChange(t *testing.T) {
 
 	w.exec("BEGIN; SELECT queengate.apply_price_changes(); ROLLBACK") // a gateway dies
 	w.closeAt(w.date("2040-07-01 00:05"))
-	w.applyPrices()
-	// A gateway of 0.7.0 does not wait, and may have calculated this before the last batch.
+	// The routine refuses too, whatever its caller has checked.
 	_, err := w.pool.Exec(t.Context(), "SELECT queengate.close_billing_month(tenant_id, '2040-06', 'UTC', '2040-07-01Z', '[]') FROM queengate.billing_accounts")
 	if pg.State(err) != "55000" || len(w.statements()) > 0 {
 		t.Fatalf("the month was closed during the price change: %v", err)
 	}
-	w.setClock(w.date("2040-07-01 00:07"))
 	w.applyPrices()
 	w.setPrice("dev", nil) // a change in July does not hold up June
 	if err := closeMonths(t.Context(), w.pool); err != nil {
@@ -130,8 +128,8 @@ func TestUsageThatIsSavedWhileItsClusterIsRepricedIsBilled(t *testing.T) {
 	if err := saving.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // as a gateway of 0.7.0
-		w.exec("SELECT queengate.roll_up_usage(1000, '00000000-0000-0000-0000-000000000000'), queengate.start_due_deletions()")
+	for range 2 {
+		w.exec("SELECT queengate.roll_up_usage(1000, '00000000-0000-0000-0000-000000000000'), queengate.apply_price_changes()")
 	}
 	wantCost("12.00")
 }

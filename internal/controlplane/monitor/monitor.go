@@ -91,7 +91,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 	checks.Wait()
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = m.db.Exec(last, "SELECT queengate.release_lease('finding_checks', $1), queengate.release_lease('webhook_checks', $1)", m.id) // or else they expire
+	_ = m.db.Exec(last, "SELECT queengate.release_lease('finding_checks', $1)", m.id) // or else it expires
 	return nil
 }
 

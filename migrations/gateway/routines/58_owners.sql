@@ -1,7 +1,7 @@
 -- Owners of tenants, and accounts that leave their tenant.
 --
--- An owner holds the admin role on every cluster of the tenant as an ordinary row of cluster_roles, so queue routes and
--- gateways of the previous release need not know about owners.
+-- An owner holds the admin role on every cluster of the tenant as an ordinary row of cluster_roles, so queue routes need
+-- not know about owners.
 
 -- ownership_is_safe is grant_is_safe for ownership: whoever may know the account's password must be able to name owners.
 CREATE OR REPLACE FUNCTION queengate.ownership_is_safe(p_user uuid) RETURNS boolean

@@ -16,8 +16,8 @@ BEGIN
 END
 $$;
 
--- check_scope_grant refuses scopes that read more than the acting user or operator key may. It runs here because a gateway of
--- 0.6.0 rotates keys without knowing these scopes. Gateways of both releases compare an acting API key's scopes themselves.
+-- check_scope_grant refuses scopes that read more than the acting user or operator key may.
+-- Gateways compare an acting API key's scopes themselves.
 CREATE OR REPLACE FUNCTION queengate.check_scope_grant(p_scopes text[]) RETURNS void
 LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp

@@ -160,7 +160,7 @@ END
 $$;
 
 -- end_mail_days resets the limits whose 24 hours are over. If events were left out, it queues a digest: a heading and the open findings.
--- They have the form of finding.opened, so that mutes apply and gateways of 0.6.0 can send them.
+-- They have the form of finding.opened, so that mutes apply.
 CREATE OR REPLACE FUNCTION queengate.end_mail_days() RETURNS void
 LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp

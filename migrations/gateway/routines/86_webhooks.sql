@@ -136,7 +136,7 @@ AS $$
 $$;
 
 -- disable_gone_webhook follows a 410. The monitor reports a cluster's webhook as a finding. Operators have no findings, so they are
--- mailed here, in a form that older gateways can send too.
+-- mailed here, in the form of a finding.
 CREATE OR REPLACE FUNCTION queengate.disable_gone_webhook(p_id uuid) RETURNS void
 LANGUAGE sql
 SET search_path = pg_catalog, pg_temp

@@ -1,4 +1,4 @@
--- Events and email about plans, prices and statements. Triggers raise them, so they also cover plain SQL and the previous release.
+-- Events and email about plans, prices and statements. Triggers raise them, so they also cover plain SQL.
 
 -- raise_plan_event reports a new row of the plan history that differs from the one before. A cluster's first row matters only to the
 -- operator, and only with a price. A cluster's admin may lack the right to read prices, so its webhooks and audit log get none.

@@ -24,7 +24,7 @@ BEGIN
     RETURN ARRAY(SELECT h.cluster_id FROM queengate.price_changes p, LATERAL (
         SELECT cluster_id FROM queengate.plan_history WHERE plan BETWEEN p.plan AND p.plan AND id <= p.last_history_id AND until IS NULL
         ORDER BY plan, id) h
-    WHERE p.applied_at IS NULL AND p.plan = coalesce(p_plan, p.plan) LIMIT 25);
+    WHERE p.plan = coalesce(p_plan, p.plan) LIMIT 25);
 END
 $$;
 
@@ -107,9 +107,7 @@ BEGIN
     -- Usage that was being saved while its cluster was repriced.
     UPDATE queengate.usage_pending u SET history_id = h.id FROM queengate.plan_history h
     WHERE u.history_id < 0 AND h.cluster_id = u.cluster_id AND h.price_change = -u.history_id;
-    UPDATE queengate.price_changes SET applied_at = queengate.billing_clock() WHERE applied_at IS NULL AND queengate.next_price_batch(plan) = '{}';
-    -- The record keeps its month open. It outlasts the minute in which a gateway of 0.7.0 may submit what it has calculated too early.
-    DELETE FROM queengate.price_changes WHERE applied_at <= queengate.billing_clock() - interval '2 minutes';
+    DELETE FROM queengate.price_changes WHERE queengate.next_price_batch(plan) = '{}';
     RETURN false;
 END
 $$;

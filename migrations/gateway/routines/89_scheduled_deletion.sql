@@ -92,7 +92,7 @@ END
 $$;
 
 -- postpone_deletion moves a deletion that was due at p_at a day into the future, and emails those who were told of it. The email has
--- the form of a finding, so that gateways of 0.6.0 can send it too. raise_status_events notifies the webhooks.
+-- the form of a finding. raise_status_events notifies the webhooks.
 CREATE OR REPLACE FUNCTION queengate.postpone_deletion(p_tenant uuid, p_cluster uuid, p_slug text, p_at timestamptz) RETURNS void
 LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp SET timezone = 'UTC'
@@ -175,8 +175,6 @@ BEGIN
     IF NOT EXISTS (SELECT FROM queengate.pending_postponements)
         AND NOT EXISTS (SELECT FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting')
         AND NOT EXISTS (SELECT FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting') THEN
-        -- For gateways up to 0.7.0, which do not apply price changes themselves.
-        PERFORM queengate.apply_price_changes() WHERE pg_try_advisory_xact_lock('queengate.price_changes'::regclass::oid::bigint);
         RETURN;
     END IF;
     PERFORM queengate.lock_changes();
