@@ -261,7 +261,7 @@ var All = append([]Mutant{
 	},
 	{
 		"the size of a payload is judged before the plan's counts",
-		edit("quota/decision.go", "	for i := from; i < to; i++ {\n", "	for i := from; i < to; i++ {\n		i := i\n		switch i {\n		case limitQueues:\n			i = limitPayload\n		case limitPartitions, limitBody, limitPayload:\n			i--\n		}\n"),
+		edit("quota/order.go", "	for i := from; i < to; i++ {\n", "	for i := from; i < to; i++ {\n		i := i\n		switch i {\n		case limitQueues:\n			i = limitPayload\n		case limitPartitions, limitBody, limitPayload:\n			i--\n		}\n"),
 		Kill{Run: gates("G4", "none"), Rule: "C7"}.
 			andTest("./quota", "TestFirstRefusalInOrderWins"),
 	},
@@ -325,8 +325,8 @@ var All = append([]Mutant{
 	{
 		"neither gateways nor brokers count queues and partitions",
 		[]Edit{
-			{"quota/rules.go", "	if s.NewQueues > 0 && used > most {", "	if s.NewQueues > 0 && used < 0 {"},
-			{"quota/rules.go", "	if s.Grows && int64(s.GrowsTo) > most {", "	if s.Grows && most < 0 {"},
+			{"quota/limit_counts.go", "	if s.NewQueues > 0 && used > most {", "	if s.NewQueues > 0 && used < 0 {"},
+			{"quota/limit_counts.go", "	if s.Grows && int64(s.GrowsTo) > most {", "	if s.Grows && most < 0 {"},
 			{"quota/internal/decide/names.lua", "apply_mode(names.queue_mode,", "apply_mode(SKIP,"},
 			{"quota/internal/decide/names.lua", "apply_mode(names.partition_mode,", "apply_mode(SKIP,"},
 			{"broker/internal/authn/authn.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}", "caps := store.Caps{Grants: c.Grants}"},
