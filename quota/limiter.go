@@ -157,7 +157,7 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 	defer l.mu.Unlock()
 	d := &l.decision
 	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
-	err := g.backend.askHead(l, d)
+	err := g.backend.checkRequestRate(l, d)
 	report := g.report(l, err)
 	d.clear()
 	return report, err

@@ -422,7 +422,7 @@ func TestConcurrentUse(t *testing.T) {
 				case 1:
 					g.Settle(a, Outcome{Delivered: 3}, now)
 				default:
-					storedMessages.Add(a.counted)
+					storedMessages.Add(a.monthMessages)
 					g.Settle(a, Outcome{Stored: true, StoredBytes: 6}, now)
 				}
 				g.Refund(a, now)

@@ -32,11 +32,11 @@ func (f *fleet) checksFor(d *decision) (checks redisChecks) {
 		b, n, _ := d.demand(i)
 		checks.rates[i], checks.amounts[i] = b != nil && !b.Blocked(), n
 	}
-	checks.slot = d.applies(limitParked) && d.ask.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
-	checks.storage = d.applies(limitStorage) && d.ask.retains()
-	checks.month = d.applies(limitMonth) && d.ask.durable()
+	checks.slot = d.applies(limitParked) && d.req.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
+	checks.storage = d.applies(limitStorage) && d.req.retains()
+	checks.month = d.applies(limitMonth) && d.req.durable()
 	if d.applies(limitQueues) || d.applies(limitPartitions) {
-		checks.pairs = limit.Unknown(&acc.names, d.ask.Pairs, acc.active[limitPartitions])
+		checks.pairs = limit.Unknown(&acc.names, d.req.Pairs, acc.active[limitPartitions])
 	}
 	return checks
 }
@@ -62,7 +62,7 @@ func (d *decision) refusedBesides(checks *redisChecks) bool {
 // redisVerdict is Redis's decision on a request. It overrides the account, which knows only this gateway's slots and
 // names.
 type redisVerdict struct {
-	results [limitCount]checkResult // untouched for the limits that Redis has not decided
+	results [limitCount]checkResult // notUsed for the limits that Redis has not decided
 	names   decide.NamesReply
 	slot    decide.SlotReply
 }
@@ -76,15 +76,15 @@ func (v *redisVerdict) set(l limitID, mode decide.Mode, isOver bool) {
 	}
 }
 
-// asked reports whether Redis has decided the limit. Like the methods below, it accepts a nil verdict.
-func (v *redisVerdict) asked(l limitID) bool { return v != nil && v.results[l] != untouched }
+// decided reports whether Redis has decided the limit. Like the methods below, it accepts a nil verdict.
+func (v *redisVerdict) decided(l limitID) bool { return v != nil && v.results[l] != notUsed }
 
 // anyOver reports whether the request is over some limit, even one in shadow mode.
 func (v *redisVerdict) anyOver() bool { return v != nil && slices.Contains(v.results[:], over) }
 
 // correct replaces a local result with Redis's, if they disagree on whether the request is over the limit.
 func (v *redisVerdict) correct(l limitID, local checkResult) checkResult {
-	if v.asked(l) && (local == over || v.results[l] == over) {
+	if v.decided(l) && (local == over || v.results[l] == over) {
 		return v.results[l]
 	}
 	return local
@@ -92,10 +92,10 @@ func (v *redisVerdict) correct(l limitID, local checkResult) checkResult {
 
 // count replaces this gateway's name counts with the fleet's.
 func (v *redisVerdict) count(c *limit.CountChange) {
-	if v.asked(limitQueues) {
+	if v.decided(limitQueues) {
 		c.Queues, c.NewQueues = int(v.names.Queues), int(v.names.NewQueues)
 	}
-	if v.asked(limitPartitions) {
+	if v.decided(limitPartitions) {
 		c.Partitions = max(c.Partitions, int(v.names.Partitions))
 		c.Grows, c.GrowsTo = v.names.GrowsTo > 0, int(v.names.GrowsTo)
 	}
@@ -103,7 +103,7 @@ func (v *redisVerdict) count(c *limit.CountChange) {
 
 // park counts the request's own slot.
 func (v *redisVerdict) park() {
-	if v.asked(limitParked) {
+	if v.decided(limitParked) {
 		v.slot.Parked++
 	}
 }

@@ -27,7 +27,7 @@ func (f *fleet) degrade(l *ledger, t int64) {
 		k.messagesUpdate.degrade(&k.messages)
 		k.fresh = false
 	}
-	acc.storage.Detach(f.gate.epoch.Add(time.Duration(t)))
+	acc.storage.Detach(f.limiter.epoch.Add(time.Duration(t)))
 	acc.month.Anchor = acc.month.Own + acc.month.Reserved
 	s.storage, s.month = reservation{}, reservation{}
 	s.flushing, s.leasing, s.slotsOff = false, false, 0
@@ -44,7 +44,7 @@ func (u *bucketUpdate) degrade(b *limit.Bucket) {
 // resume makes the account mirror Redis again, and reports what it has spent in the meantime.
 func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
 	acc, s := &l.acc, l.sync
-	gateways, brief, now := acc.gateways, t-s.degradedAt <= briefOutage, f.gate.epoch.Add(time.Duration(t))
+	gateways, brief, now := acc.gateways, t-s.degradedAt <= briefOutage, f.limiter.epoch.Add(time.Duration(t))
 	acc.split(1, t)
 	// Mirror reports only the bytes stored since this measurement, so Redis needs it to count those stored before.
 	if bytes, age, ok := acc.storage.RecentMeasurement(now); ok && acc.active[limitStorage] {

@@ -64,9 +64,9 @@ func (s *syncState) hasUnreported(acc *account) bool {
 
 // adjustReserved changes the reservations for a request admitted without Redis (sign 1) or ended (sign -1).
 func (s *syncState) adjustReserved(a *Admission, sign int64) {
-	s.storage.change += sign * a.bytes
+	s.storage.change += sign * a.storageBytes
 	if a.month == s.monthOf {
-		s.month.change += sign * a.counted
+		s.month.change += sign * a.monthMessages
 	}
 }
 
@@ -120,7 +120,7 @@ func (f *fleet) mirrorQuotas(l *ledger, call *scriptCall) {
 		}
 		if s.storage.lost = !r.Known; r.Known {
 			storage.Others, storage.Blocked = r.Taken, r.Blocked
-			f.gate.logStorageBlock(storage, wasBlocked, l.cluster)
+			f.limiter.logStorageBlock(storage, wasBlocked, l.cluster)
 		}
 	}
 	if r := &call.reply.Month; call.Month.Limited() && call.monthOf == acc.month.Month {
