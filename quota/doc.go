@@ -3,43 +3,48 @@
 //
 // Applications should not use this package; it is part of the gateway.
 //
+// # Where to start
+//
+// order.go lists the limits in the order in which they are checked, with the status of each. Each limit has a file,
+// limit_*.go, with its check, its refusal, its report for the response headers, and what it charges and releases.
+//
 // # A request
 //
 //	AskHead → read the body → EnsureSeeded (push, configure) → Admit → forward → Settle, or Refund if it was never sent
 //
-// Pass every refusal to DelayRefusal. A refusal on queues or partitions may be stale: if Recount says so,
+// Pass every refusal to DelayRefusal. A refusal on queues or partitions may be stale: if Recount returns true,
 // call Admit once more. Report a deleted queue with QueueDeleted, a broker's 403 quota_exceeded with Resync, storage
 // measurements with Measured (see UsageDuty) and a deleted cluster with Forget. Run evicts idle clusters and saves
 // monthly usage.
 //
 // # Following a refusal
 //
-// A plan allows 10 messages per second with a burst of 20. The bucket holds 5 tokens, and a push of 15 messages arrives.
+// A plan allows 10 messages per second with a burst of 20. The bucket has 5 tokens, and a push of 15 messages arrives.
 //
-//  1. Gate.Admit (admit.go) hands the request to the backend, which locks the cluster's ledger: the mutex around its
+//  1. Gate.Admit (limiter.go) passes the request to the backend, which locks the cluster's ledger: the mutex around its
 //     account of balances. The Redis backend first runs the script in internal/decide and copies its reply into the account.
-//  2. Gate.decide calls decision.run (decision.go), which checks the limits in the order of the table in limits.go.
-//     Checks take nothing, so a refusal has nothing to undo.
-//  3. The request rate passes. The message rate lacks 10 tokens, so its rule (rates.go; the rules of other limits are in
-//     rules.go) builds a 429 with a wait of one second.
+//  2. Gate.decide calls decision.run (order.go), which checks the limits one by one. Checks take nothing, so a refusal has
+//     nothing to undo.
+//  3. The request rate passes. The message rate lacks 10 tokens, so its rule (limit_rate.go) builds a 429 with a wait of
+//     one second.
 //  4. Gate.completeRefusal (waitlist.go) stores a ticket for the retry, and extends the wait if other requests are ahead.
 //     If Ask.DelayUntil allows it, the caller gets a Delay instead, sleeps and calls Admit again.
 //
-// Had every limit passed, decision.commit, which cannot fail, would have taken the tokens and returned an Admission
-// (admission.go). A refusal changes only backlogs, the waitlist and metrics.
+// Had every limit passed, decision.commit, which cannot fail, would have taken the tokens, and Admit would have returned an
+// Admission (admission.go). A refusal changes only backlogs, the waitlist and metrics.
 //
 // # Structure
 //
-//   - backend.go is the boundary between decisions and the place of the balances: this process or, WithFleet, Redis
-//     (redis_*.go over internal/decide and internal/redispipe). Both run the same rules, so errors and waits are identical.
-//     While Redis is unavailable, a gateway is in degraded mode and enforces its 1/N share of each plan.
-//   - seed.go loads what a cluster already uses; storage.go and months.go keep it current.
+//   - Balances are kept in this process or, WithFleet, in Redis (redis_*.go over internal/decide and internal/redispipe).
+//     backend.go lists the steps of a request that differ between the two. Both run the same rules, so errors and waits are
+//     identical. While Redis is unavailable, a gateway is in degraded mode and enforces its 1/N share of each plan.
+//   - seed.go loads the names, storage and monthly usage that a cluster already has.
 //   - internal/limit has the arithmetic of buckets and counts, internal/waitlist that of retries, and internal/monthly
 //     saves monthly usage.
 //
 // # Rules
 //
-// A nil limit is unlimited. Zero gives 403 quota_exceeded, since waiting cannot help. In shadow mode a request over a
+// A nil limit is unlimited. Zero gives 403, since waiting cannot help. In shadow mode a request over a
 // limit is counted and passes without being charged, so the count is exactly what enforcement would refuse.
 //
 // Acks, nacks and extensions may take the request bucket down to -burst. Deliveries are debited afterwards from the

@@ -19,30 +19,33 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Gate enforces the limits of all clusters, with one mutex per cluster. Safe for concurrent use. Callers pass the time;
-// only its monotonic part affects buckets.
+// Gate enforces the limits of all clusters, with one mutex per cluster. It is safe for concurrent use. Callers pass the
+// time, and only its monotonic part affects token buckets.
 type Gate struct {
-	log        *slog.Logger
+	log    *slog.Logger
+	name   string           // see Name
+	clock  func() time.Time // for loads and saves; decisions use the time that callers pass
+	epoch  time.Time        // the zero of the limiter's clock; see at
+	seed   maphash.Seed
+	shards [shardCount]shard // the ledgers of the clusters
+
+	backend backend
+	redis   *fleet // nil without Redis; the methods that are called on this field accept a nil receiver
+
 	seeder     Seeder
-	idle       idleCounter      // nil: every partition counts
-	clock      func() time.Time // for loads and saves; decisions use the time that callers pass
-	epoch      time.Time
-	seed       maphash.Seed
-	shards     [shardCount]shard
-	parked     atomic.Int64
-	registerer prometheus.Registerer
-	metrics    *prometheus.Registry // all but the decisions
-	recoveries recoveries
-	backend    backend
-	redis      *fleet // nil without Redis, which the methods called from outside redis_*.go accept
-	name       string // of this gateway, a number: unique among all, new at each start
-	months     *monthly.Saver
+	idle       idleCounter // if nil, idle partitions count against the plan too
 	measurer   Measurer
+	months     *monthly.Saver
 	peers      peers
-	delayed    atomic.Int64 // requests that wait for a rate
+	recoveries recoveries
+
+	registerer prometheus.Registerer
+	metrics    *prometheus.Registry // all metrics except the counts of decisions, which the shards keep
+	parked     atomic.Int64         // long polls that have a slot
+	delayed    atomic.Int64         // requests that wait for a rate
 }
 
-// An Option configures a new gate.
+// An Option configures a new limiter.
 type Option func(*Gate)
 
 // WithSeeder sets the source of existing queues and partitions. Without one, only brokers enforce their limits.
@@ -51,16 +54,23 @@ func WithSeeder(s Seeder) Option { return func(g *Gate) { g.seeder = s } }
 // WithClock replaces time.Now for loading and saving names and usage.
 func WithClock(now func() time.Time) Option { return func(g *Gate) { g.clock = now } }
 
-// WithRegisterer registers the gate's metrics (Gate is their Collector). It panics when they are registered already.
+// WithRegisterer registers the limiter as a collector of metrics. It panics if those metrics are already registered.
 func WithRegisterer(r prometheus.Registerer) Option { return func(g *Gate) { g.registerer = r } }
 
-// NewGate returns a gate.
+// NewGate returns a limiter. It keeps its balances in memory unless it is given WithFleet.
 func NewGate(log *slog.Logger, options ...Option) *Gate {
-	g := &Gate{log: log, clock: time.Now, epoch: time.Now(), seed: maphash.MakeSeed(), name: newName(), metrics: prometheus.NewRegistry()}
+	g := &Gate{
+		log:     log,
+		name:    newName(),
+		clock:   time.Now,
+		epoch:   time.Now(),
+		seed:    maphash.MakeSeed(),
+		metrics: prometheus.NewRegistry(),
+	}
 	g.backend = localBackend{g}
 	g.months = monthly.NewSaver(log, g.metrics, g.name, func() time.Time { return g.clock() })
-	for _, o := range options {
-		o(g)
+	for _, apply := range options {
+		apply(g)
 	}
 	g.idle, _ = g.seeder.(idleCounter)
 	if g.seeder != nil && g.redis != nil {
@@ -73,26 +83,94 @@ func NewGate(log *slog.Logger, options ...Option) *Gate {
 	return g
 }
 
-// Name returns the number under which this gate saves monthly usage. It is new at each start.
+// Name returns the number that identifies this gateway, for example in saved monthly usage. It is new at each start.
 func (g *Gate) Name() string { return g.name }
 
-// ledger is the account of one cluster, its lock, and the work in progress on it.
+// newName returns a random number that is small enough to be exact as a double.
+func newName() string {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // never fails
+	random := binary.BigEndian.Uint64(b[:]) >> 13
+	return strconv.FormatUint(random|1<<50, 10)
+}
+
+// AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes nothing.
+//
+// It returns RateLimited, or QuotaExceeded for a rate of zero. CostMixed is checked like an ack; pass Admit the real cost.
+func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
+	t := g.at(now)
+	l := g.open(c, t)
+	defer l.mu.Unlock()
+	d := &l.decision
+	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
+	err := g.backend.checkRequestRate(l, d)
+	report := l.report(err)
+	d.clear()
+	return report, err
+}
+
+// Admit checks a request against every limit, and charges all of them or none. It returns an Admission or the first
+// refusal; order.go lists the limits and their errors.
+//
+// It may wait for Redis. Call EnsureSeeded first for a push or a configure, and see Recount for a refusal on counts.
+func (g *Gate) Admit(c *plans.Cluster, req *Ask, now time.Time) (*Admission, Report, *wire.Error) {
+	adm, report, err := g.backend.admit(c, *req, now)
+	if err == nil {
+		return adm, report, nil
+	}
+	instalment := g.completeRefusal(c, req, false, &report, err, now)
+	if instalment != nil {
+		report, err = g.repay(c, instalment, report, err, now)
+	}
+	return nil, report, err
+}
+
+// decide runs the rules over a locked ledger's current request, commits it if they all pass, and clears d.
+func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
+	if err := d.run(0, limitCount); err != nil {
+		report := l.report(err)
+		d.clear()
+		return nil, report, err
+	}
+	adm := &Admission{ledger: l, cluster: d.c, heapIndex: noSlot}
+	d.commit(adm)
+	if w := l.acc.waitlist; w != nil {
+		w.Use(waitlist.Usage{Pushed: float64(adm.taken[limitMessages])}, d.t)
+		w.Release(&d.position)
+		g.redis.writeWaitlist(l, now)
+	}
+	if adm.hasSlot() {
+		g.parked.Add(1)
+	}
+	report := l.report(nil)
+	d.clear()
+	return adm, report, nil
+}
+
+// ledger is one cluster's account, the lock on it, and the work in progress on it.
 type ledger struct {
-	mu       sync.Mutex // guards all below
-	evicted  bool       // look the cluster up again
-	cluster  string     // slug, for the log
+	mu       sync.Mutex // guards all fields below
+	evicted  bool       // the shard has dropped this ledger, so the cluster must be looked up again
+	cluster  string     // its slug, for the log
 	acc      account
 	decision decision
 	counter  monthCounter
 	sync     *syncState // belongs to the Redis backend
 
-	nameLoader     loader
-	usageLoader    loader    // of storage and monthly usage
+	nameLoader     loader    // loads the names of queues and partitions
+	usageLoader    loader    // loads storage and monthly usage
 	namesStale     bool      // the known counts of queues and partitions may be wrong
 	remeasureAfter time.Time // see Remeasure
 }
 
-// at is now on the gate's clock.
+// report returns the Report of a locked ledger's current request.
+func (l *ledger) report(refusal *wire.Error) Report {
+	r := l.decision.report(refusal)
+	r.Alone = r.Name != "" && l.syncStatus().degraded
+	return r
+}
+
+// at converts a time to the limiter's clock: the nanoseconds since the limiter was created.
 func (g *Gate) at(now time.Time) int64 { return now.Sub(g.epoch).Nanoseconds() }
 
 // lock returns the cluster's ledger, locked.
@@ -115,95 +193,4 @@ func (g *Gate) open(c *plans.Cluster, t int64) *ledger {
 	l.cluster = c.Slug
 	l.acc.apply(&c.Limits, t)
 	return l
-}
-
-// QueueDeleted frees a queue and its partitions at once. Call it when a broker has deleted the queue.
-func (g *Gate) QueueDeleted(c *plans.Cluster, queue string) {
-	l := g.lock(c.ID)
-	defer l.mu.Unlock()
-	l.acc.names.DeleteQueue(queue)
-	g.redis.queueDeleted(l, c, queue, g.clock())
-}
-
-// newName returns a number that no other gateway has, small enough to be exact as a double.
-func newName() string {
-	var b [8]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return strconv.FormatUint(binary.BigEndian.Uint64(b[:])>>13|1<<50, 10)
-}
-
-// Report is the state of the limit closest to refusing, for the X-Queen-Limit-* and RateLimit headers. On a refusal
-// it is the limit that refused. The zero Report (Name "") means that no limit applies to the request.
-type Report struct {
-	Name      string
-	Limit     float64       // a rate's burst, or the plan's value of another limit
-	Remaining float64       // never below zero
-	Reset     time.Duration // the wait of a refusal; otherwise until a bucket is full or the month ends; or 0
-	Window    time.Duration // of RateLimit-Policy: burst / rate; 0 unless the limit is a rate
-	Mode      plans.Mode
-	Shadowed  bool   // in shadow mode: it would have refused
-	Alone     bool   // decided in degraded mode, with this gateway's 1/N share of the plan
-	Delay     *Delay // with a refusal: the request should wait and ask again instead
-}
-
-// AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes
-// nothing.
-//
-// It returns RateLimited, or QuotaExceeded for a rate of zero. CostMixed is checked like an ack; pass Admit the real
-// cost.
-func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
-	t := g.at(now)
-	l := g.open(c, t)
-	defer l.mu.Unlock()
-	d := &l.decision
-	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
-	err := g.backend.checkRequestRate(l, d)
-	report := g.report(l, err)
-	d.clear()
-	return report, err
-}
-
-// Admit decides a whole request, all or nothing. It returns an Admission, or the first refusal in the order of the
-// rules: RateLimited (rates, parked polls) with the wait, BatchExceedsBurst, QuotaExceeded (counts, retention, month,
-// any limit of zero), PayloadTooLarge, StorageQuotaExceeded or PushBlocked.
-//
-// It may wait for Redis. Call EnsureSeeded first for a push or a configure, and see Recount for a refusal on counts.
-func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
-	adm, report, err := g.backend.admit(c, *a, now)
-	if err != nil {
-		if instalment := g.completeRefusal(c, a, false, &report, err, now); instalment != nil {
-			report, err = g.repay(c, instalment, report, err, now)
-		}
-	}
-	return adm, report, err
-}
-
-// decide runs the rules over a locked ledger's current request, commits it if they pass, and clears d.
-func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
-	err := d.run(0, limitCount)
-	if err != nil {
-		report := g.report(l, err)
-		d.clear()
-		return nil, report, err
-	}
-	adm := &Admission{ledger: l, cluster: d.c, heapIndex: -1}
-	d.commit(adm)
-	if w := l.acc.waitlist; w != nil {
-		w.Use(waitlist.Usage{Pushed: float64(adm.taken[limitMessages])}, d.t)
-		w.Release(&d.position)
-		g.redis.writeWaitlist(l, now)
-	}
-	if adm.heapIndex >= 0 {
-		g.parked.Add(1)
-	}
-	report := g.report(l, nil)
-	d.clear()
-	return adm, report, nil
-}
-
-// report returns the Report of a locked ledger's current request.
-func (g *Gate) report(l *ledger, refused *wire.Error) Report {
-	r := l.decision.report(refused)
-	r.Alone = r.Name != "" && l.syncStatus().degraded
-	return r
 }

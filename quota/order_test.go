@@ -1,6 +1,9 @@
 package quota
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestEveryLimitHasACompleteRow(t *testing.T) {
 	t.Parallel()
@@ -15,5 +18,17 @@ func TestEveryLimitHasACompleteRow(t *testing.T) {
 		if i < limitRates && (rateSpecs[i].redisKey == "" || rateSpecs[i].noun == "" || rateSpecs[i].plural == "") {
 			t.Errorf("rate %s needs redisKey, noun and plural", spec.name)
 		}
+	}
+}
+
+// Waitlist entries in Redis are indexed by rate, and gateways of two releases read the same stream.
+func TestTheWaitlistKeyChangesWithTheRates(t *testing.T) {
+	t.Parallel()
+	ratesByKey := map[string][]string{
+		"w2": {"key_req", "req", "key_msgs", "msgs", "delivery", "kv_reads", "kv_writes"},
+	}
+	got, want := countedNames[:limitRates], ratesByKey[waitlistKey]
+	if !slices.Equal(got, want) {
+		t.Errorf("the rates are %q, but waitlistKey %q has %q: choose a new key and add it here", got, waitlistKey, want)
 	}
 }

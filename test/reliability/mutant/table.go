@@ -325,8 +325,8 @@ var All = append([]Mutant{
 	{
 		"neither gateways nor brokers count queues and partitions",
 		[]Edit{
-			{"quota/limit_counts.go", "	if s.NewQueues > 0 && used > most {", "	if s.NewQueues > 0 && used < 0 {"},
-			{"quota/limit_counts.go", "	if s.Grows && int64(s.GrowsTo) > most {", "	if s.Grows && most < 0 {"},
+			{"quota/limit_counts.go", "	if change.NewQueues > 0 && total > maximum {", "	if change.NewQueues > 0 && total < 0 {"},
+			{"quota/limit_counts.go", "	if change.Grows && int64(change.GrowsTo) > maximum {", "	if change.Grows && maximum < 0 {"},
 			{"quota/internal/decide/names.lua", "apply_mode(names.queue_mode,", "apply_mode(SKIP,"},
 			{"quota/internal/decide/names.lua", "apply_mode(names.partition_mode,", "apply_mode(SKIP,"},
 			{"broker/internal/authn/authn.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}", "caps := store.Caps{Grants: c.Grants}"},
