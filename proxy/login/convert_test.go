@@ -39,7 +39,7 @@ func TestPlainTextTOTPSecretsAreReadAndEncrypted(t *testing.T) {
 		t.Fatalf("before the conversion: stored %+v, read %q, %v", plain, read, err)
 	}
 	// A gateway that was killed before the upgrade has left its heartbeat.
-	must(t, db.exec(ctx, `SELECT count(*) FROM queengate.announce_gateway('old', 'none', 0)`))
+	must(t, db.exec(ctx, `INSERT INTO queengate.running_gateways (gateway, redis) VALUES ('old', 'none')`))
 	for _, keys := range [][]string{{"first"}, {"first", "second"}, {"second", "first"}, {"second"}} {
 		if stored, read, err := start(keys...); stored.TOTPSecret != "" || read != secret {
 			t.Fatalf("keys %v: stored %+v, read %q, %v", keys, stored, read, err)
