@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/queengate/queengate/wire"
@@ -45,7 +44,7 @@ type AckResult struct {
 	DLQ           bool   `json:"dlq"`           // the message is a dead letter now
 	Noop          bool   `json:"noop"`          // the cursor had passed it before
 
-	// Code names the reason of a refusal, such as [wire.InvalidLease]. Older servers send none.
+	// Code names the reason of a refusal, such as [wire.InvalidLease].
 	Code wire.Code `json:"code"`
 
 	// Outcome is set when the item could not be decided: unknown when it may have been carried out all the same.
@@ -88,16 +87,11 @@ func (e *AckError) Is(target error) bool {
 		return false
 	}
 	for i := range e.Results {
-		if !e.Results[i].Success && leaseLost(e.Results[i].Error) {
+		if !e.Results[i].Success && e.Results[i].Code == wire.InvalidLease {
 			return true
 		}
 	}
 	return false
-}
-
-// leaseLost matches the text "invalid or expired lease", which also works with servers that send no code.
-func leaseLost(text string) bool {
-	return strings.Contains(text, "invalid_lease") || strings.Contains(strings.ToLower(text), "invalid or expired lease")
 }
 
 // Ack settles messages as completed. See [Client.Settle].
@@ -182,7 +176,7 @@ func (c *Client) Settle(ctx context.Context, list ...Settlement) ([]AckResult, e
 			return applied, nil
 		case outcomeUnknown(err) || results != nil && results[i].Outcome == wire.OutcomeUnknown:
 			return maybeApplied, nil
-		case results != nil && leaseLost(results[i].Error):
+		case results != nil && results[i].Code == wire.InvalidLease:
 			return leaseGone, leaseLoss(results[i].CancelledOffset)
 		}
 		return notApplied, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,6 +63,13 @@ func TestConflationMustBeEchoed(t *testing.T) {
 	}
 }
 
+// lostLeaseRollback has the code that the broker adds to the golden response.
+func lostLeaseRollback(t *testing.T) answer {
+	a := golden(t, "transaction_lease")
+	a.body = strings.Replace(a.body, "{", `{"code":"invalid_lease",`, 1)
+	return a
+}
+
 func TestSettle(t *testing.T) {
 	t.Parallel()
 	c, s := start(t, func(n int, r request) answer {
@@ -110,7 +118,7 @@ func TestSettle(t *testing.T) {
 func TestRefusalAfterALostAnswerIsUnsure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		lost := answer{status: 200, body: `[{"transactionId":"t","success":false,"error":"invalid or expired lease (invalid_lease)"}]`}
+		lost := answer{status: 200, body: `[{"transactionId":"t","success":false,"error":"lease lost","code":"invalid_lease"}]`}
 		c, _ := start(t, script(t, answer{err: errBroken}, lost))
 		var e *AckError
 		if err := c.Ack(t.Context(), leaseOf); !errors.As(err, &e) || !e.Unsure || !errors.Is(err, ErrLeaseLost) {
@@ -155,7 +163,7 @@ func TestTransaction(t *testing.T) {
 	})
 	t.Run("undone", func(t *testing.T) {
 		t.Parallel()
-		c, _ := start(t, script(t, golden(t, "transaction_duplicate"), golden(t, "transaction_lease")))
+		c, _ := start(t, script(t, golden(t, "transaction_duplicate"), lostLeaseRollback(t)))
 		var e *TransactionError
 		if _, err := build(c, "t").Commit(t.Context()); !errors.As(err, &e) || e.Reason != "duplicate" || e.Index != 0 || e.Unsure || errors.Is(err, ErrLeaseLost) {
 			t.Errorf("got %v", err)

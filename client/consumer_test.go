@@ -462,7 +462,7 @@ func TestConsumeALeaseLostInOnePartition(t *testing.T) {
 		b := &broker{pops: []answer{delivered(time.Hour, "a/1", "a/2", "b/3")}}
 		b.onAck = func(r request) answer {
 			if strings.Contains(r.body, `"id-a"`) {
-				return answer{status: 200, body: `[{"transactionId":"1","success":false,"error":"invalid or expired lease (invalid_lease)"}]`}
+				return answer{status: 200, body: `[{"transactionId":"1","success":false,"error":"lease lost","code":"invalid_lease"}]`}
 			}
 			return acked(r)
 		}

@@ -87,7 +87,7 @@ type StoredMessage struct {
 type GroupDelivery struct {
 	Group      string           `json:"name"`
 	Consumed   bool             `json:"consumed"`
-	State      string           `json:"state,omitempty"`      // as in [wire.JobState]; empty from servers up to 0.8.0
+	State      string           `json:"state,omitempty"`      // as in [wire.JobState]
 	DeadLetter *GroupDeadLetter `json:"deadLetter,omitempty"` // nil if the group has not given up on the message
 	wire.Delivery
 }

@@ -98,7 +98,7 @@ func AsReleased(err error) error {
 func Snooze(d time.Duration) error { return snooze(d, false) }
 
 // SnoozePartition is [Snooze] that makes the whole partition wait on an unordered queue too, as after a response of 429. The
-// group gets none of its jobs until d has passed or all jobs are retried. Servers up to 0.6.0 postpone only this job.
+// group gets none of its jobs until d has passed or all jobs are retried.
 func SnoozePartition(d time.Duration) error { return snooze(d, true) }
 
 func snooze(d time.Duration, hold bool) error {

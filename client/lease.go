@@ -12,9 +12,9 @@ type leaseKey struct{ leaseID, partitionID string }
 
 // leasedPartition is one partition of a delivery.
 type leasedPartition struct {
-	d           *delivery
-	first, last int64 // offsets of its messages
-	blocked     bool  // the consumer has decided to give the remaining messages back
+	d       *delivery
+	last    int64 // offset of its last message
+	blocked bool  // the consumer has decided to give the remaining messages back
 
 	// delivery.mu guards the rest.
 	completed int64 // the highest offset that the server has completed
@@ -42,7 +42,7 @@ func (d *delivery) register() (unregister func()) {
 	for i := range d.messages {
 		m := &d.messages[i]
 		if d.partitions[m.PartitionID] == nil {
-			d.partitions[m.PartitionID] = &leasedPartition{d: d, first: m.Offset, completed: m.Offset - 1}
+			d.partitions[m.PartitionID] = &leasedPartition{d: d, completed: m.Offset - 1}
 		}
 		d.partitions[m.PartitionID].last = m.Offset
 	}

@@ -19,7 +19,7 @@ import (
 type jobServer struct {
 	jobs      chan time.Time // when each was pushed
 	roundTrip time.Duration
-	old       bool // it ignores leases
+	oneLease  bool // it ignores leases, as for a pop that does not support them
 
 	leases, charged, open atomic.Int64
 }
@@ -46,7 +46,7 @@ func (s *jobServer) pop(r *http.Request) string {
 	s.charged.Add(1)
 	ms, _ := strconv.Atoi(r.URL.Query().Get("timeout"))
 	want, _ := strconv.Atoi(r.URL.Query().Get("leases"))
-	if s.old {
+	if s.oneLease {
 		want = 1
 	}
 	var messages []Message
@@ -61,29 +61,30 @@ func (s *jobServer) pop(r *http.Request) string {
 		}
 	}
 	text, _ := json.Marshal(messages)
-	return fmt.Sprintf(`"messages":%s,"leases":%t`, text, !s.old)
+	return fmt.Sprintf(`"messages":%s,"leases":%t`, text, !s.oneLease)
 }
 
 // Each case has 64 workers, jobs of 10 ms and a round trip of 20 ms. With a poll per worker, a job is charged two requests,
-// and the mean wait is 10 ms, or 155 ms in the backlog. On an older server, four polls need 16 round trips to start all workers.
+// and the mean wait is 10 ms, or 155 ms in the backlog.
+// With one lease per response, four polls need 16 round trips to start all workers.
 func TestConsumerAdaptsItsPolls(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		old             bool
+		oneLease        bool
 		jobs            int
 		every, meanWait time.Duration
 		requestsPerJob  float64
 	}{
-		"backlog":               {jobs: 640, meanWait: 170 * time.Millisecond, requestsPerJob: 0.2},
-		"backlog, older server": {old: true, jobs: 640, meanWait: 350 * time.Millisecond, requestsPerJob: 2.3},
-		"200/s":                 {jobs: 400, every: 5 * time.Millisecond, meanWait: 20 * time.Millisecond, requestsPerJob: 2.3},
-		"200/s, older server":   {old: true, jobs: 400, every: 5 * time.Millisecond, meanWait: 20 * time.Millisecond, requestsPerJob: 2.5},
-		"light load":            {jobs: 50, every: 3 * time.Second, meanWait: 11 * time.Millisecond, requestsPerJob: 2.2},
+		"backlog":            {jobs: 640, meanWait: 170 * time.Millisecond, requestsPerJob: 0.2},
+		"backlog, one lease": {oneLease: true, jobs: 640, meanWait: 350 * time.Millisecond, requestsPerJob: 2.3},
+		"200/s":              {jobs: 400, every: 5 * time.Millisecond, meanWait: 20 * time.Millisecond, requestsPerJob: 2.3},
+		"200/s, one lease":   {oneLease: true, jobs: 400, every: 5 * time.Millisecond, meanWait: 20 * time.Millisecond, requestsPerJob: 2.5},
+		"light load":         {jobs: 50, every: 3 * time.Second, meanWait: 11 * time.Millisecond, requestsPerJob: 2.2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				s := &jobServer{jobs: make(chan time.Time, tt.jobs), roundTrip: 20 * time.Millisecond, old: tt.old}
+				s := &jobServer{jobs: make(chan time.Time, tt.jobs), roundTrip: 20 * time.Millisecond, oneLease: tt.oneLease}
 				c, _ := start(t, nil, func(o *Options) { o.HTTPClient.Transport = s })
 				ctx, stop := context.WithCancel(t.Context())
 				go func() {

@@ -210,7 +210,8 @@ func TestTimerAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, s := start(t, script(t, answer{status: 200, body: `{"results":[{}]}`}))
 		timer := Timer{Key: "k", At: time.Now().Add(time.Minute)}
-		if _, err := c.Schedule(t.Context(), timer); err != nil || !strings.Contains(s.seen()[0].body, `"delayMs":60000,`) {
+		const want = `"timerKey":"k","runAt":"2000-01-01T00:01:00Z","txn"`
+		if _, err := c.Schedule(t.Context(), timer); err != nil || !strings.Contains(s.seen()[0].body, want) {
 			t.Errorf("sent %v, %v", s.seen(), err)
 		}
 		timer.Delay = time.Second

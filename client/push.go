@@ -108,7 +108,7 @@ type PushResult struct {
 	Status        wire.Verdict `json:"status"`
 	Offset        int64        `json:"offset"`  // in the partition; -1 when it is not known yet (buffered, delayed) or there is none
 	Error         string       `json:"error"`   // of a failed one
-	Code          wire.Code    `json:"code"`    // of a failed one; older servers send none
+	Code          wire.Code    `json:"code"`    // of a failed one
 	Outcome       wire.Outcome `json:"outcome"` // of a failed one: unknown when it may have been stored all the same
 }
 

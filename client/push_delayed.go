@@ -20,6 +20,8 @@ func dueAfter(delay time.Duration) dueTime {
 	return dueTime{DelayMillis: new(float64(delay) / float64(time.Millisecond))}
 }
 
+func dueAt(at time.Time) dueTime { return dueTime{RunAt: at.UTC().Format(time.RFC3339Nano)} }
+
 // dueTime returns nil for an item without a delay.
 func (i *Item) dueTime() (*dueTime, error) {
 	switch {
@@ -30,7 +32,7 @@ func (i *Item) dueTime() (*dueTime, error) {
 	case i.At.IsZero():
 		return new(dueAfter(i.Delay)), nil
 	case i.Delay == 0:
-		return &dueTime{RunAt: i.At.UTC().Format(time.RFC3339Nano)}, nil
+		return new(dueAt(i.At)), nil
 	}
 	return nil, fmt.Errorf("item for queue %q: set At or Delay, not both", i.Queue)
 }
@@ -39,12 +41,7 @@ func (i *item) timerOp(op, key string, due dueTime) timerOp {
 	return timerOp{op, i.Queue, key, i.Partition, due, i.TransactionID, i.Payload, i.Headers, i.DedupUntil, i.replace}
 }
 
-func (i *item) delayedPush() timerOp {
-	if i.DedupUntil != "" || i.replace {
-		return i.timerOp("pushUnique", "", *i.due) // servers up to 0.6.0 refuse this name, instead of ignoring the options
-	}
-	return i.timerOp("push", "", *i.due)
-}
+func (i *item) delayedPush() timerOp { return i.timerOp("push", "", *i.due) }
 
 // requestDelayed is request for delayed items, which are stored all or none.
 func (p *pushJob) requestDelayed(ctx context.Context, indexes []int) error {

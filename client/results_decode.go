@@ -11,10 +11,7 @@ import (
 // A text that repeats the request's is not allocated again.
 
 // pushResponse is one element of the response to a push.
-type pushResponse struct {
-	PushResult
-	DedupUntil wire.DedupUntil `json:"dedupUntil"`
-}
+type pushResponse PushResult
 
 // UnmarshalJSON gives a result without an offset the offset -1.
 func (p *pushResponse) UnmarshalJSON(text []byte) error {
@@ -30,7 +27,7 @@ func (r *reply) decodePushResults(items []*item) ([]pushResponse, error) {
 			return errExtraResult
 		}
 		if i == len(results) {
-			results = append(results, pushResponse{PushResult: PushResult{Offset: -1}})
+			results = append(results, pushResponse{Offset: -1})
 		}
 		if i >= len(results) {
 			return errEmptyObject
@@ -63,8 +60,6 @@ func (p *pushResponse) set(key, value []byte, sent *item) (err error) {
 		return json.Unmarshal(value, &p.Code)
 	case "outcome":
 		return json.Unmarshal(value, &p.Outcome)
-	case "dedupUntil":
-		return json.Unmarshal(value, &p.DedupUntil)
 	default:
 		return skipKey(key)
 	}

@@ -33,7 +33,7 @@ func TestResultsDecodeAsWithEncodingJSON(t *testing.T) {
 	}
 	for range 20 {
 		sent := []*item{new(randomize[item](t, r)), {Queue: "a", TransactionID: "a"}}
-		pushes := []pushResponse{{randomize[PushResult](t, r), "started"}, {PushResult: randomize[PushResult](t, r)}}
+		pushes := []pushResponse{randomize[pushResponse](t, r), randomize[pushResponse](t, r)}
 		wantSameDecoding(t, mustMarshal(t, pushes), oddLists, func(r *reply) ([]pushResponse, error) { return r.decodePushResults(sent) })
 
 		acks := []AckResult{{TransactionID: randomText(r), Success: true, Noop: true}, {Error: randomText(r), CancelledOffset: new(r.Int64())}}

@@ -165,7 +165,7 @@ func (w *consumer) sendCompletions(all []*completion) {
 type nextPop struct {
 	query     string
 	onOverdue func()       // see call
-	got       *popResponse // nil if the server is older or has refused the pop
+	got       *popResponse // nil if the server has refused the pop
 }
 
 // nextPopAfter returns the pop for an ack that frees some workers, or nil if there is no reason to ask.

@@ -50,9 +50,9 @@ func (t *Timer) encode() (timerOp, error) {
 	case it.due != nil:
 		err = fmt.Errorf("timer %q: set At or Delay on the timer, not on its item", t.Key)
 	}
-	due := dueAfter(t.delay()) // servers up to 0.6.0 ignore a schedule's runAt
+	due := dueAfter(t.Delay)
 	if !t.At.IsZero() {
-		due.RunAt = t.At.UTC().Format(time.RFC3339Nano)
+		due = dueAt(t.At)
 	}
 	return it.timerOp("schedule", t.Key, due), err
 }

@@ -146,7 +146,7 @@ func (e *TransactionError) Error() string {
 
 // Is matches ErrLeaseLost and ErrAlreadyDone when they were the reason.
 func (e *TransactionError) Is(target error) bool {
-	return target == ErrLeaseLost && leaseLost(e.Message) || target == ErrAlreadyDone && e.alreadyDone
+	return target == ErrLeaseLost && e.Code == wire.InvalidLease || target == ErrAlreadyDone && e.alreadyDone
 }
 
 // Unwrap returns the cancel that ended the transaction's lease, for [JobCancelled], or nil.

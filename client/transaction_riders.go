@@ -43,7 +43,7 @@ func (t *Transaction) CancelTimer(queue, key string) *Transaction {
 
 // safeToRepeat reports whether sending the transaction again after it committed would change nothing.
 func (t *Transaction) safeToRepeat() bool {
-	keyedTimers := slices.ContainsFunc(t.timers, func(op timerOp) bool { return op.Op != "push" && op.Op != "pushUnique" })
+	keyedTimers := slices.ContainsFunc(t.timers, func(op timerOp) bool { return op.Op != "push" })
 	return slices.ContainsFunc(t.kv, KVOp.isMarker) || t.repeatable && !keyedTimers && !slices.ContainsFunc(t.kv, KVOp.writes)
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 )
 
 // QueueOptions are the options of a queue with the units of the wire.
@@ -39,7 +38,7 @@ type QueueOptions struct {
 	MaxBatch  int  // of an unordered queue: messages per pop, at least 1
 	MaxLeases int  // of an unordered queue: live leases per partition and group; 0: no limit
 
-	RateLimit string // of an unordered queue: deliveries per partition and group, as CheckRateLimit describes; "": no limit
+	RateLimit string // of an unordered queue: deliveries per partition and group, such as "10/s" or "1/100ms"; "": no limit
 
 	CleanupPolicy string // of a Kafka topic: "compact", "compact,delete", or "" for delete; only Kafka clients can set it
 }
@@ -155,22 +154,6 @@ func checkSinkName(name string) error {
 	return nil
 }
 
-var rateLimit = regexp.MustCompile(`^[1-9][0-9]{0,5}/([1-9][0-9]{0,7})?(ms|[smhd])$`)
-
-// CheckRateLimit validates the stored form of the option rateLimit: "" or a number of deliveries per period, such as "10/s" or
-// "1/100ms". A broker also accepts other spellings, such as "1,000/hour", and converts them to this form.
-func CheckRateLimit(limit string) error {
-	if m := rateLimit.FindStringSubmatch(limit); m != nil {
-		unitsPerDay := map[string]int{"ms": 86400000, "s": 86400, "m": 1440, "h": 24, "d": 1}
-		if units, _ := strconv.Atoi(m[1]); units <= unitsPerDay[m[2]] {
-			return nil
-		}
-	} else if limit == "" {
-		return nil
-	}
-	return errors.New(`rateLimit must be 1 to 999999 deliveries, a slash, and a whole number of ms, s, m, h or d up to a day, such as "10/s", "100/15m", "5000/h" or "20000/d"`)
-}
-
 var (
 	optionKeys    = withOptionKeys()
 	configureKeys = withOptionKeys("queue", "mode", "options")
@@ -252,7 +235,7 @@ func (r *ConfigureRequest) NamesRetention() bool {
 	return r.set[optRetentionEnabled].named || r.set[optRetention].named || r.set[optCompletedRetention].named
 }
 
-// ScanConfigure reads a configure body. Options stand in "options" or, as old clients send them, at the top level;
+// ScanConfigure reads a configure body. Options stand in "options" or, as Queen's clients send them, at the top level;
 // when "options" is an object, only namespace and task are also read from the top level, and the ones inside win.
 func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 	s := p.scanner(body)

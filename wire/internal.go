@@ -31,7 +31,7 @@ type TenantUsage struct {
 	KVBytes       int64     `json:"kv_bytes,omitzero"` // only with MeterQuestion.Meter
 }
 
-// MeterQuestion extends UsageQuestion by what only billing needs. Older brokers ignore the extension.
+// MeterQuestion extends UsageQuestion by what only billing needs.
 type MeterQuestion struct {
 	Tenants []uuid.UUID `json:"tenants"`
 	Meter   bool        `json:"meter"`

@@ -5,8 +5,7 @@ import (
 	"slices"
 )
 
-// NextPop is a pop that an ack or a transaction asks for in its query, with next=true. The query is used because older
-// gateways do not forward it on these routes, so they cannot pass on a pop that they have not authorized and charged.
+// NextPop is a pop that an ack or a transaction asks for in its query, with next=true.
 // See docs/adr/0037-next-batch.md.
 type NextPop struct {
 	Route  *Route // of the equivalent pop

@@ -1,6 +1,6 @@
 package wire
 
-// HeaderSpoolOption is sent by a broker on /livez to say that it honours spool=false. Older brokers ignore the parameter.
+// HeaderSpoolOption is sent by a broker on /livez to say that it honours spool=false. Gateways of 0.10.0 require it.
 const HeaderSpoolOption = "X-Queen-Spool-Option"
 
 // SpoolAllowed reads the spool parameter from the raw query of a push: true by default, and false if the push must be

@@ -416,7 +416,7 @@ type ChangedPartition struct {
 	LastOffset  int64
 	LogStart    int64
 	LastWriteAt time.Time
-	ID          uuid.UUID // changes if the partition is deleted and created again; zero from brokers before 0.5.0
+	ID          uuid.UUID // changes if the partition is deleted and created again
 }
 
 // ChangedResult answers one entry.

@@ -193,7 +193,7 @@ func (t *timerScanner) delay() error {
 // finish validates the operation as a whole.
 func (t *timerScanner) finish() error {
 	op := &t.op
-	// SDKs send pushUnique with dedupUntil and replace, because servers up to 0.6.0 refuse it instead of ignoring those.
+	// SDKs of 0.10.0 send pushUnique for a push with dedupUntil or replace.
 	op.Cancel, op.Push = t.verb == "cancel", t.verb == "push" || t.verb == "pushUnique"
 	if !op.Push && (op.DedupUntil != "" || op.Replace) {
 		t.parser.Warn("dedupUntil and replace are ignored unless op is push")
@@ -246,7 +246,7 @@ func (t *timerScanner) finishPush() error {
 	return nil
 }
 
-// parseTime reports whether runAt is valid. It then overrides delayMs, which a schedule may carry for older servers.
+// parseTime reports whether runAt is valid. It then overrides delayMs, which SDKs of 0.10.0 send beside it in a schedule.
 func (t *timerScanner) parseTime() bool {
 	var text string
 	if json.Unmarshal(t.runAt, &text) != nil {

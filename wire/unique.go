@@ -1,6 +1,7 @@
 package wire
 
-// HeaderJobIDOptions is sent by a broker on /livez to say that it honours dedupUntil and replace. Older brokers ignore both.
+// HeaderJobIDOptions is sent by a broker on /livez to say that it honours dedupUntil and replace.
+// Gateways of 0.10.0 require it.
 const HeaderJobIDOptions = "X-Queen-Job-Id-Options"
 
 // DedupUntil says how long the newest job with a push's transaction id makes that push a duplicate. The zero value means the

@@ -61,7 +61,7 @@ func (c *Client) ClusterToken(ctx context.Context, cluster string) (wire.Session
 }
 
 // ScopedClusterToken is [Client.ClusterToken] for a token that is limited to wire.TokenScopeConfiguration or
-// wire.TokenScopeConfigurationRead. A gateway of 0.5.0 refuses the request with status 400 and the field "scope".
+// wire.TokenScopeConfigurationRead.
 func (c *Client) ScopedClusterToken(ctx context.Context, cluster, scope string) (wire.SessionToken, error) {
 	return call[wire.SessionToken](ctx, c, http.MethodPost, path("clusters", cluster, "token"), map[string]string{"scope": scope})
 }
