@@ -114,7 +114,7 @@ func (a *app) server(scope string) func() (*manifest.Server, error) {
 		s.Queues = func(cluster string) (*client.Client, error) {
 			options := a.clientOptions(t, h)
 			if s.APIKey == "" {
-				options.Token = a.clusterTokens(api, cluster, scope)
+				options.Token = clusterTokens(api, cluster, scope)
 			}
 			return client.New(options)
 		}
@@ -124,7 +124,7 @@ func (a *app) server(scope string) func() (*manifest.Server, error) {
 
 // clusterTokens returns an operator's credential for a cluster's queues, and renews it halfway through its life. The result
 // is not safe for concurrent use.
-func (a *app) clusterTokens(api *control.Client, cluster, scope string) func(context.Context) (string, error) {
+func clusterTokens(api *control.Client, cluster, scope string) func(context.Context) (string, error) {
 	var (
 		current wire.SessionToken
 		renewal time.Time
@@ -132,12 +132,6 @@ func (a *app) clusterTokens(api *control.Client, cluster, scope string) func(con
 	return func(ctx context.Context) (_ string, err error) {
 		if now := time.Now(); !now.Before(renewal) {
 			current, err = api.ScopedClusterToken(ctx, cluster, scope)
-			if refusal, ok := errors.AsType[*control.Error](err); ok && refusal.Field == "scope" {
-				a.tokenNote.Do(func() {
-					a.notef("Warning: the gateway is too old to limit a token to configuration; using one with the admin role.")
-				})
-				current, err = api.ClusterToken(ctx, cluster)
-			}
 			renewal = now.Add(time.Duration(current.ExpiresIn) * time.Second / 2)
 		}
 		return current.Token, err

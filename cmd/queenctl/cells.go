@@ -29,12 +29,7 @@ func parseBrokers(text string) (string, error) { return strings.Join(parse.List(
 func (a *app) cellsCommand() *cobra.Command {
 	var patch wire.CellPatch
 	names := cellTable.names(a, (*control.Client).Cells)
-	show := func(cell wire.Cell, err error) error {
-		if patch.Capacity == nil && patch.CapacityBytes == nil { // scripts for 0.4.0 may read the last column
-			return cellTable.printer(a)(cell, err)
-		}
-		return cellSettingsTable.printer(a)(cell, err)
-	}
+	show := cellSettingsTable.printer(a)
 	create := command(a.admin, "create CELL", "Register a pool of brokers", func(ctx context.Context, c *control.Client, args []string) error {
 		return show(c.CreateCell(ctx, wire.CellCreate{Slug: args[0], CellPatch: patch}))
 	})

@@ -45,7 +45,6 @@ type app struct {
 	json, yes   bool
 
 	targetNote  sync.Once
-	tokenNote   sync.Once
 	stopWaiting <-chan struct{} // if set, closing it ends the waits for rate limits
 }
 

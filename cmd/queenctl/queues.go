@@ -62,7 +62,7 @@ func (a *app) getQueue(ctx context.Context, c *client.Client, args []string) err
 	if t := q.Totals; q.Options.Unordered {
 		rows = append(rows, row{}, row{"JOBS", "RUNNING", "WAITING"}, row{q.Name, t.Processing, t.Pending - t.Processing})
 	}
-	// The counts above omit these. An error is ignored, because older servers and custom stores cannot list jobs.
+	// The counts above omit these. They are only a note, so an error does not fail the command.
 	if page, err := c.Jobs(ctx, client.JobFilter{Queue: q.Name, Limit: 1}, ""); err == nil && page.Counts != nil {
 		if n := page.Counts.Delayed; n > 0 {
 			a.notef("The queue also has %s. To list them, use: queenctl messages list %q --state delayed", count(n, "delayed job"), q.Name)

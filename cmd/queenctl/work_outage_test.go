@@ -117,7 +117,7 @@ func TestWorkSendsNoJobOrSecretInAHead(t *testing.T) {
 	w.checkReleased("a")
 }
 
-// Each status here is either the handler's own, or cannot be told from it. The job runs once for each retry, as with 0.9.0.
+// Each status here is either the handler's own, or cannot be told from it. The job runs once for each retry.
 func TestWorkFailsAJobWhileItsApplicationResponds(t *testing.T) {
 	t.Parallel()
 	statuses := []string{"302", "401", "403", "404", "405", "413", "422", "429", "502", "503", "504", "520"}

@@ -218,10 +218,6 @@ func (d *differ) createKey(e *entry, keys clusterKeys, unique bool) error {
 	d.add(change, func(ctx context.Context) error {
 		ctx = context.WithoutCancel(ctx) // an interrupt must not lose the secret
 		key, err := d.Control.CreateKey(ctx, e.cluster, in)
-		if refusedField(err, http.StatusBadRequest, "unique_name") { // a gateway of 0.5.0
-			in.UniqueName = false
-			key, err = d.Control.CreateKey(ctx, e.cluster, in)
-		}
 		if refusedField(err, http.StatusConflict, "name") && d.createdMeanwhile(ctx, e) {
 			d.Notef("Another run has just created %s, and has its secret.", change)
 			return nil

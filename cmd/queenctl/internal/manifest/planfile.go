@@ -204,18 +204,12 @@ func (s planSpec) patch(current planSpec) wire.PlanPatch {
 	p := wire.PlanPatch{
 		Name: &s.Name, CellClass: &s.CellClass, Active: s.Active, UnboundedRetention: &s.UnboundedRetention, MonthlyBasis: &s.MonthlyBasis,
 		Limits: replacing(current.Limits, s.Limits), Features: map[string]bool{}, Modes: wire.Modes{},
+		Price: new(wire.Price(s.Price)), SelfService: &s.SelfService,
 	}
 	maps.Copy(p.Features, s.Features)
 	maps.Copy(p.Modes, s.Modes)
-	// Only what changes is sent, since older gateways refuse fields that they do not know.
-	if s.Price != current.Price {
-		p.Price = new(wire.Price(s.Price))
-		for i, text := range s.Price.texts() { // the server keeps a field that is left out
-			p.ReplacePrice = p.ReplacePrice || s.Price.Currency != "" && text == "" && current.Price.texts()[i] != ""
-		}
-	}
-	if s.SelfService != current.SelfService {
-		p.SelfService = &s.SelfService
+	for i, text := range s.Price.texts() { // the server keeps a field that is left out
+		p.ReplacePrice = p.ReplacePrice || s.Price.Currency != "" && text == "" && current.Price.texts()[i] != ""
 	}
 	return p
 }

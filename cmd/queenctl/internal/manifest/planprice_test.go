@@ -26,9 +26,6 @@ func TestPlanFilePrices(t *testing.T) {
 	if again, err := parsePlans(text); err != nil || len(again[0].changesFrom(specs[0])) > 0 {
 		t.Errorf("the export does not read back: %v\n%s", err, text)
 	}
-	if p := specs[0].patch(specs[0]); p.Price != nil || p.SelfService != nil {
-		t.Errorf("an unchanged price is sent: %+v", p)
-	}
 	for price, cause := range map[string]string{
 		"49":                                     "line 3: price: want fields",
 		"{monthly_fee: 49}":                      "line 3: price.currency",

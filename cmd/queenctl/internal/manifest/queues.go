@@ -3,7 +3,6 @@ package manifest
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -168,9 +167,6 @@ func checkBlockedOptions(ctx context.Context, api *client.Client, e *entry, chan
 		return nil
 	}
 	reasons, err := api.BlockedOptions(ctx, e.name)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && (refusal.Status == http.StatusNotFound || refusal.Code == wire.FeatureGated) {
-		return nil // a broker of 0.4.0, or one with a custom store, cannot tell
-	}
 	if err != nil {
 		return trouble(e.wrap("", err))
 	}

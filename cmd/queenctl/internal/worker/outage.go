@@ -33,7 +33,7 @@ const (
 	trialDelay     = 5 * time.Second
 
 	// maxUnprovenOutage keeps a job from blocking its partition for ever, if its handler rejects both that job and every HEAD.
-	// It does not apply with --expect, which no handler written for 0.9.0 uses.
+	// It does not apply with --expect.
 	maxUnprovenOutage = 5 * time.Minute
 )
 
@@ -61,7 +61,7 @@ func timedOut(status int) bool { return status == http.StatusGatewayTimeout || s
 // suggestsOutage reports whether a job's response needs a check.
 func (e *endpoint) suggestsOutage(resp *http.Response) bool {
 	_, postponed := retryAfter(resp)
-	// Only Node's own server sends this pair. It exits if a handler throws, as one written for 0.9.0 may for a HEAD.
+	// Only Node's own server sends this pair. It exits if a handler throws, as one that expects only jobs may for a HEAD.
 	fromNode := resp.Header.Get("Keep-Alive") != "" && resp.Header.Get("Server") == ""
 	if postponed || fromNode && e.Expect == 0 {
 		return false
