@@ -67,21 +67,19 @@ func TestCeleryScenarios(t *testing.T) {
 func TestCeleryFaults(t *testing.T) {
 	t.Parallel()
 	server := newServer(t)
-	run := func(name, pool string, limits fields, renewals fault) {
+	run := func(name, pool string, limits fields) {
 		t.Run(name+"_"+pool, func(t *testing.T) {
 			t.Parallel()
 			app := newCeleryApp(t, server, server.newKey(t, limits))
 			app.env = append(app.env, "POOL="+pool)
-			if p := app.allowFaults(); renewals != nil {
-				p.inject("/lease", always, renewals)
-			}
+			app.allowFaults()
 			app.unittest(name)
 		})
 	}
 	for _, name := range []string{
 		"sends", "acks", "renewals", "start_markers", "long_delays", "repeated_delays", "events", "purges", "new_queues", "states", "chords", "changing_chords",
 	} {
-		run("writes.Writes."+name, "prefork", fields{}, nil)
+		run("writes.Writes."+name, "prefork", fields{})
 	}
 	all := []string{"prefork", "threads", "gevent", "solo"}
 	for name, pools := range map[string][]string{
@@ -92,14 +90,10 @@ func TestCeleryFaults(t *testing.T) {
 		"shutdown_without_a_gateway": {"prefork"},
 	} {
 		for _, pool := range pools {
-			run("starts.Starts."+name, pool, fields{}, nil)
+			run("starts.Starts."+name, pool, fields{})
 		}
 	}
-	run("starts.Starts.lost_response_without_kv", "prefork", fields{"kv_max_rows": 0}, nil)
-	run("starts.Starts.renewals_on_an_older_server", "prefork", fields{}, func(x *exchange, forward func()) {
-		x.body = strings.Replace(x.body, `"also"`, `"unknown"`, 1)
-		forward()
-	})
+	run("starts.Starts.lost_response_without_kv", "prefork", fields{"kv_max_rows": 0})
 }
 
 // steps sets the functions that the scenario's calls of harness_step run, one for each call.

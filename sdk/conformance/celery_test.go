@@ -66,10 +66,9 @@ func (a *celeryApp) recordRequests() *proxy {
 	return p
 }
 
-func (a *celeryApp) allowFaults() *proxy {
+func (a *celeryApp) allowFaults() {
 	p := a.recordRequests()
 	a.env = append(a.env, scriptFaults(a.T, p))
-	return p
 }
 
 func (a *celeryApp) unittest(name string) {

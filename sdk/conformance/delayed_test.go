@@ -3,7 +3,6 @@
 package conformance
 
 import (
-	"strings"
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
@@ -134,17 +133,6 @@ func delayedPushLimits(s *session) {
 	}})
 	equal(s, "the results of a batcher", statuses(batched.Results), []string{"queued", "failed", "queued"})
 	s.fail("push", fields{"items": []fields{{"data": 1, "delayMs": 1, "at": "2030-01-01T00:00:00Z"}}}, "invalid_argument", "none")
-
-	// An older server refuses the operation as it does any unknown one.
-	s.inject("", always, func(x *exchange, forward func()) {
-		x.body = strings.Replace(x.body, `"op":"push"`, `"op":"other"`, 1)
-		forward()
-	})
-	for op, args := range map[string]fields{"push": {"items": many[:1]}, "transaction": steps(s.delayedStep("c", hour))} {
-		if err := s.fail(op, args, "timers_bad_request", "none"); !strings.Contains(err.Message, "too old") {
-			s.Errorf("%s: the error does not say that the server is too old: %s", op, err.Message)
-		}
-	}
 }
 
 func oneTimeKeepsOrder(s *session) {

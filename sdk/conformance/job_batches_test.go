@@ -3,7 +3,6 @@
 package conformance
 
 import (
-	"regexp"
 	"slices"
 )
 
@@ -89,22 +88,6 @@ func shutdownAfterFailure(s *session) {
 	s.awaitDepth(2)
 	equal(s, "the released messages", s.popIDs(), []string{"m2"})
 	s.wantNothingDue()
-}
-
-// serverWithoutQueueOptions removes the fields that release 0.4.0 does not send. It counts only one failure per ack.
-func serverWithoutQueueOptions(s *session) {
-	options := regexp.MustCompile(`,"(retryBackoffMs|unordered)":\w+`)
-	s.inject("/pop", always, func(x *exchange, forward func()) {
-		forward()
-		x.response = options.ReplaceAllString(x.response, "")
-	})
-	c := s.consumeBatch(2)
-	c.expect("m0", 1).throw("down")
-	equal(s, "the attempt of the next delivery", c.next().DeliveryAttempt, 2)
-	c.stop()
-	if delays := s.delays("failed"); len(delays) != 1 || delays[0] < 2000 {
-		s.Fatalf("got the delays %v, want the SDK's default", delays)
-	}
 }
 
 // heldPartition requires that a hold ends the batch, although the consumer has already leased its other jobs.

@@ -87,18 +87,6 @@ func unorderedLimits(s *session) {
 		sizes = append(sizes, len(do[[]any](s, "pop", group(fields{"waitMs": wait}))))
 	}
 	equal(s, "the sizes of three pops", sizes, []int{2, 2, 0})
-
-	// An older server ignores the option, which must not pass unnoticed.
-	s.inject("/configure", 1, func(x *exchange, _ func()) { x.respond(200, `{"configured":true,"options":{}}`) })
-	s.fail("configure", fields{"options": fields{"unordered": true}}, "invalid_argument", partlyApplied(s))
-}
-
-// partlyApplied is the outcome of a configure of which the server has ignored an option. Go's error for that has none.
-func partlyApplied(s *session) string {
-	if s.sdk.Name == "go" {
-		return "none"
-	}
-	return "unknown"
 }
 
 func queueRateLimit(s *session) {
@@ -125,12 +113,6 @@ func queueRateLimit(s *session) {
 	equal(s, "the second job", s.popIDs(), []string{"b"})
 
 	s.fail("configure", fields{"options": fields{"rateLimit": "10 a second"}}, "invalid_request", "none")
-	// An older server ignores the option, which must not pass unnoticed.
-	s.inject("/configure", 1, func(x *exchange, forward func()) {
-		forward()
-		x.response = strings.Replace(x.response, `"rateLimit"`, `"other"`, 1)
-	})
-	s.fail("configure", fields{"options": fields{"rateLimit": "1/s"}}, "invalid_argument", partlyApplied(s))
 }
 
 // rateLimitIsNoBacklog has a consumer that may not read the queue's options. Every batch is full and arrives late.

@@ -65,9 +65,10 @@ func stopWithNextBatch(s *session) {
 	equal(s, "the released messages", s.popIDs(), []string{"b"})
 }
 
-func serverWithoutNext(s *session) {
+// nextPopRefused has every ack get its plain response, as when the gateway refuses the pop.
+func nextPopRefused(s *session) {
 	s.inject("/ack", always, func(x *exchange, forward func()) {
-		x.uri, _, _ = strings.Cut(x.uri, "?") // as an older gateway does
+		x.uri, _, _ = strings.Cut(x.uri, "?")
 		forward()
 	})
 	s.seed("Default", "a", "b", "c")

@@ -127,8 +127,8 @@ func sharingWithinLimits(s *session) {
 	c.wantEachOnce(len(ids))
 }
 
-// serverWithoutLeases ignores the parameter, as release 0.4.0 does, and is then upgraded.
-func serverWithoutLeases(s *session) {
+// leasesIgnored has the server ignore the parameter, as it does for some kinds of pop, and then apply it.
+func leasesIgnored(s *session) {
 	const workers = 16
 	leases := regexp.MustCompile(`\bleases=\d+`)
 	s.seedUnordered(2 * workers)

@@ -80,7 +80,7 @@ var scenarios = []scenario{
 	{"commit response lost", commitResponseLost, 0},
 	{"ack brings the next batch", ackBringsNextBatch, everyRuntime},
 	{"shutdown with the next batch", stopWithNextBatch, 0},
-	{"server without next", serverWithoutNext, 0},
+	{"next batch refused", nextPopRefused, 0},
 	{"next batch lost", nextBatchLost, slow},
 
 	{"late: ack response", slowAckResponse(false), everyRuntime},
@@ -98,7 +98,6 @@ var scenarios = []scenario{
 	{"unordered: mixed results in a batch", mixedBatch, 0},
 	{"unordered: commit after a failure", commitAfterFailure, 0},
 	{"unordered: shutdown after a failure", shutdownAfterFailure, 0},
-	{"unordered: server without queue options in pops", serverWithoutQueueOptions, 0},
 	{"unordered: limits", unorderedLimits, 0},
 	{"failures and the last attempt", lastAttempt, 0},
 	{"unordered: a handler holds its partition", heldPartition, 0},
@@ -121,7 +120,7 @@ var scenarios = []scenario{
 	{"sharing: ordered partitions", sharedAcksKeepOrder, everyRuntime},
 	{"sharing: a refused ack fails no other", refusedAckAmongOthers, 0},
 	{"sharing: 429 and 413", sharingWithinLimits, 0},
-	{"sharing: server without leases", serverWithoutLeases, slow},
+	{"sharing: one lease per response", leasesIgnored, slow},
 	{"sharing: killed broker and move", killedBrokerAndMove, slow},
 
 	{"connections: renewals and acks pass pushes", leaseRequestsPassPushes, everyRuntime},
@@ -160,7 +159,7 @@ var scenarios = []scenario{
 	{"unique: every way to push", uniqueJobs, 0},
 	{"unique: concurrent calls keep their order", concurrentReplacesKeepOrder, everyRuntime},
 	{"unique: a waiting call gives up", waitingWriteGivesUp, 0},
-	{"unique: mistakes and older servers", uniqueJobsFailLoudly, 0},
+	{"unique: mistakes", uniqueJobsFailLoudly, 0},
 
 	{"busy: waiting calls take one turn", waitingCallsTakeOneTurn, everyRuntime},
 	{"busy: plain pushes overlap", plainPushesOverlap, 0},

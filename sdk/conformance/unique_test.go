@@ -35,9 +35,6 @@ func uniqueJobs(s *session) {
 	running.complete()
 	running = c.expect("x", 1)
 	do[any](s, "batch", fields{"items": []fields{unique("x", "started")}})
-	for _, x := range s.requests("/push") {
-		equal(s, "an older server may not buffer "+x.uri, strings.Contains(x.uri, "spool=false"), true)
-	}
 	running.complete()
 	equal(s, "the error of a commit", c.expect("x", 1).commit(s.itemStep(unique("x", "finished"))).Error, nil)
 	equal(s, "the error of a commit", c.expect("x", 1).commit(s.itemStep(replacement("x", "next", hour))).Error, nil)
@@ -69,13 +66,6 @@ func uniqueJobsFailLoudly(s *session) {
 	refused(fields{"data": 1, "dedupUntil": "started"}, "need a")
 	refused(fields{"data": 1, "transactionId": "x", "replace": true}, "needs")
 	refused(unique("x", "done"), "finished")
-
-	s.pushItems(unique("x", "started"))
-	s.inject("/push", 1, func(x *exchange, forward func()) { // as a server of 0.6.0
-		x.body = strings.Replace(x.body, `"started"`, "null", 1)
-		forward()
-	})
-	refused(unique("x", "started"), "too old")
 }
 
 // Threads and goroutines start their calls in no certain order, so for those this checks only that the requests do not overlap.

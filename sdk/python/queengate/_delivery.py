@@ -124,7 +124,7 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
         finally:
             for ack in pending if retry.unsure else ():
                 ack.delivery.lease.note_unknown_ack()
-        if receive and isinstance(response.body, dict):  # a server that is older, or refuses the pop, sends only a list
+        if receive and isinstance(response.body, dict):  # a server that refuses the pop sends only a list
             receive(response.body)
             response.body = response.body["result"]
         sent, pending, faults = pending, [], []
@@ -151,13 +151,13 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
 
 async def extend(transport: Transport, lease: Lease, seconds: float, retry: Retry | None = None,
                  on_overdue: Callable[[], None] | None = None, also: Sequence[str] = (),
-                 receive: Callable[[list[str] | None], None] | None = None) -> None:
-    """`also` has the ids of further leases. `receive` gets those that were renewed, or None if the server ignores them."""
+                 receive: Callable[[list[str]], None] | None = None) -> None:
+    """`also` has the ids of further leases. `receive` gets those that were renewed."""
     target = path("lease", lease.messages[0]["leaseId"], "extend")
     body = encode_object(seconds=max(math.ceil(seconds), 1), also=also or None)
     response = await transport.request("POST", target, body, lease_slot=True, retry=retry, on_overdue=on_overdue)
     if also and receive:
-        receive(response.body.get("alsoRenewed"))
+        receive(response.body["alsoRenewed"])
     if not response.body["success"]:
         lease.note_cancel(response.body.get("cancelledOffset"))
         raise response.error(LeaseLostError, {"error": "the lease has expired or ended"}, "invalid_lease")

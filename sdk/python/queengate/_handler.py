@@ -124,7 +124,7 @@ class HandlerRunner:
         if isinstance(error, Reject):
             sub.log.warning("%s is rejected and becomes a dead letter: %s", subject, error)
             return Ack(delivery, "dlq", (str(error) or "rejected") + self._stack(error))
-        failures = sub.attempts.fail(delivery)
+        failures = delivery.fields.get("failures", 0) + 1
         sub.log.warning("%s failed (attempt %d): %s", subject, failures, error, exc_info=error)
         return Ack(delivery, "failed", f"{type(error).__name__}: {error}{self._stack(error)}", sub.backoff(delivery, failures))
 

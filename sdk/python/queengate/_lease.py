@@ -183,12 +183,11 @@ def without_implied(acks: list[Ack]) -> list[Ack]:
     if len(acks) <= 2:
         return acks
     *earlier, last = acks
-    lease, last_id = last.delivery.lease, last.delivery.fields["transactionId"]
+    lease = last.delivery.lease
 
     def implied(ack: Ack) -> bool:
         precedes = ack.delivery.lease is lease and ack.delivery.position < last.delivery.position
-        # Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
-        return precedes and ack.status == "completed" and ack.delivery.fields["transactionId"] != last_id
+        return precedes and ack.status == "completed"
 
     return [acks[0], last] if not lease.unordered and all(map(implied, earlier)) else acks
 

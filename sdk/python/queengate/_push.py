@@ -122,19 +122,14 @@ def encode_item(queue: str, payload: bytes, partition: str | None, transaction_i
         return item._replace(unique=True) if dedup_until else item
     if at is not None and not (delay is None and isinstance(at, datetime) and at.tzinfo):
         raise invalid("a delayed push needs either delay, or a datetime with a time zone as at")
-    op = "pushUnique" if dedup_until or replace else "push"  # older servers refuse that name, instead of ignoring the options
     return encode_message(
-        transaction_id, resource, headers, traced, op=op, queue=queue, partition=partition, txn=transaction_id,
+        transaction_id, resource, headers, traced, op="push", queue=queue, partition=partition, txn=transaction_id,
         dedupUntil=dedup_until, replace=replace or None,
         payload=base64.b64encode(payload).decode(), runAt=at and at.astimezone(timezone.utc).isoformat(),
         delayMs=None if delay is None else math.ceil(seconds(delay, "delay") * 1000))._replace(delayed=True)
 
 
-def _result(response: Response, entry: Mapping[str, Any], item: EncodedItem) -> PushResult:
-    if item.unique and entry["status"] == "duplicate" and "dedupUntil" not in entry:
-        text = "this server is too old for dedup_until, and took the push for a duplicate; upgrade it"
-        error = response.error(QueengateError, {"error": text, "code": "invalid_request", "outcome": "none"})
-        return PushResult(item.transaction_id, "failed", error=error)
+def _result(response: Response, entry: Mapping[str, Any]) -> PushResult:
     if entry["status"] == "failed":
         return PushResult(entry["transaction_id"], "failed", error=response.error(UnavailableError, entry))
     if entry["status"] == "buffered":
@@ -225,8 +220,7 @@ class Pusher:
 async def send_items(transport: Transport, items: Sequence[EncodedItem], retry: Retry) -> list[PushResult]:
     """Sends one request, and repeats its failed items for as long as `retry` allows. All items are delayed, or none."""
     delayed = items[0].delayed
-    spool = transport.spool and not any(item.unique for item in items)
-    target, member = ("timers", "operations") if delayed else ("push" if spool else "push?spool=false", "items")
+    target, member = ("timers", "operations") if delayed else ("push" if transport.spool else "push?spool=false", "items")
     results: dict[int, PushResult] = {}
     pending = list(range(len(items)))
     while True:
@@ -235,7 +229,7 @@ async def send_items(transport: Transport, items: Sequence[EncodedItem], retry: 
         try:
             response = await transport.request("POST", target, body, retry=retry, untraced=untraced)
             sent = (map(_delayed_result, response.body["results"]) if delayed
-                    else (_result(response, entry, items[i]) for entry, i in zip(response.body, pending, strict=True)))
+                    else (_result(response, entry) for entry in response.body))
             results.update(zip(pending, sent, strict=True))
         except QueengateError as error:
             results.update(zip(pending, _failed([items[i] for i in pending], error)))

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, TypeVar, overload
 
-from ._backoff import Attempts, default_backoff
+from ._backoff import default_backoff
 from ._codec import JSON, Codec, encode_array, encode_object, encode_payload
 from ._consumer import STOP_TIMEOUT, Consumer
 from ._delivery import BaseMessage, Start, check_pop, extend, pop, pop_path, pop_query, settle
@@ -164,8 +164,7 @@ class AsyncQueue(Generic[T]):
 
     async def nack(self, message: BaseMessage[T], error: str, *, delay: Duration | None = None) -> None:
         """Fails a message, which uses a retry. It returns after `delay` or a backoff, with the rest of its partition."""
-        failures = Attempts().fail(message._delivery)
-        wait = default_backoff(message._delivery, failures) if delay is None else seconds(delay, "delay")
+        wait = default_backoff(message._delivery, message.failures + 1) if delay is None else seconds(delay, "delay")
         await settle(self._transport, [Ack(message._delivery, "failed", error, wait)])
 
     async def release(self, message: BaseMessage[T], *, delay: Duration = 0) -> None:
@@ -293,10 +292,6 @@ class AsyncQueue(Generic[T]):
         body = encode_object(queue=self.name, mode="merge", options=encode_settings(locals()))
         async with self._transport.in_order([("queue", self.name)]):
             options = (await self._transport.request("POST", "configure", body)).body["options"]
-        if unordered and not options.get("unordered"):
-            raise invalid("this server has no unordered queues; upgrade it", outcome="unknown")
-        if rate_limit and not options.get("rateLimit"):
-            raise invalid("this server has no rate_limit setting and applied only the others; upgrade it", outcome="unknown")
         return decode_settings(options)
 
     async def settings(self) -> QueueSettings:

@@ -13,7 +13,6 @@ from ._retry import NOTHING
 from ._subscription import Subscription
 
 _MAX_OTHERS = 127  # the server's limit
-_ALONE_SECONDS = 600  # after a server has ignored the other leases of a request
 
 _Request = asyncio.Task[QueengateError | None]
 
@@ -24,7 +23,6 @@ class Renewals:
     def __init__(self, sub: Subscription) -> None:
         self._sub = sub
         self._shareable: dict[Lease, _Request | None] = {}  # with the last request that named it
-        self._alone_until = 0.0
 
     async def keep(self, lease: Lease) -> bool:
         """Returns when a lease has ended or cannot be kept. In the second case it is still marked as held.
@@ -82,8 +80,6 @@ class Renewals:
         return await self._send(lease, [], requests)  # only its own response says whether the lease has ended
 
     def _others(self, lease: Lease) -> list[Lease]:
-        if now() < self._alone_until:
-            return []
         idle = (other for other, request in self._shareable.items() if other is not lease and (not request or request.done()))
         return heapq.nsmallest(_MAX_OTHERS, idle, key=attrgetter("valid_until"))
 
@@ -102,10 +98,8 @@ class Renewals:
         transport, sent_at = self._sub.transport, now()
         by_id = {other.messages[0]["leaseId"]: other for other in others}
 
-        def receive(renewed: list[str] | None) -> None:
-            if renewed is None:
-                self._alone_until = now() + _ALONE_SECONDS
-            for lease_id in renewed or ():
+        def receive(renewed: list[str]) -> None:
+            for lease_id in renewed:
                 by_id[lease_id].renewed(sent_at)
 
         try:

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from ._backoff import Attempts
 from ._clock import now
 from ._delivery import Start, check_pop, pop_path, pop_query
 from ._errors import QueengateError, invalid
@@ -46,12 +45,11 @@ class Subscription:
         self.pop_target = pop_path(self.queue, self.partition, wait="true", **query)
         self.next_query = path(next="true", queue=self.queue, partition=self.partition, wait="true", timeout=0, **query)
         self.log = self.transport.log
-        self.attempts = Attempts()
         self.free = self.concurrency  # workers that have no batch, and for which no poll asks; negative after a reduction
         self.stopping = asyncio.Event()
         self.out_of_time = False  # the stop timeout has passed
         self.fatal: BaseException | None = None
-        self.grants_leases = False  # the last delivery came from a server that can put several leases into a response
+        self.grants_leases = False  # the server applied `leases` to the last delivery; some kinds of pop ignore it
         self.abandoned: set[asyncio.Future[None]] = set()  # cancelled handlers; asyncio holds tasks only weakly
         self.polls: set[asyncio.Task[None]] = set()
         self.background: set[asyncio.Task[Any]] = set()
@@ -68,7 +66,7 @@ class Subscription:
 
     def receive(self, response: dict[str, Any], age: float) -> list[Lease]:
         """Returns the leases of a pop, which began at most `age` seconds ago."""
-        if response["messages"]:  # every pop asks for `leases`, so this notices an upgrade or a rollback
+        if response["messages"]:
             self.grants_leases = bool(response.get("leases"))
         return split_leases(response["messages"], self.lease, self.warn_of_retry, age)
 

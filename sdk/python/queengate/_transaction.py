@@ -47,11 +47,10 @@ def timer_delay(delay: Duration | None, at: datetime | None) -> float:
 
 def encode_timer(queue: str, key: str, payload: bytes, delay: float, at: datetime | None, partition: str | None,
                  transaction_id: str | None, headers: Headers | None, traced: Headers | None) -> EncodedItem:
-    """A time is also sent as a delay, because servers up to 0.6.0 ignore a schedule's runAt."""
     txn = transaction_id or new_id()
     return encode_message(
         txn, ("timer", queue, key), headers, traced, op="schedule", queue=queue, timerKey=key,
-        delayMs=math.ceil(delay * 1000), runAt=at and at.astimezone(timezone.utc).isoformat(),
+        delayMs=None if at else math.ceil(delay * 1000), runAt=at and at.astimezone(timezone.utc).isoformat(),
         txn=txn, payload=base64.b64encode(payload).decode(), partition=partition)
 
 

@@ -99,8 +99,6 @@ def _refusal(base: str, status: int, headers: Mapping[str, str], content: bytes,
         # A reverse proxy may answer 404 while its backend restarts.
         if url_works and status not in _ABOUT_THE_REQUEST and "X-Queen-Request-Id" not in headers:
             kind = UnavailableError
-    if "timers_unknown_op" in (body.get("reason"), body.get("detail")):
-        body["error"] = "this server is too old for a delayed push, or for its options; upgrade it, or schedule a timer"
     limit, docs = body.get("limit"), str(body.get("docs"))
     message = body.get("error") or f"the server responded with HTTP {status}"
     code = body.get("code") or ("rate_limited" if status == 429 else f"http_{status}")

@@ -77,16 +77,13 @@ class Worker:
                 await sleep(_PAUSED_CHECK_SECONDS)  # until a renewal shows that no other worker has the messages
                 continue
             ack = await self.runner.handle(Delivery(lease, first), self._blocks.monitor)
-            position = ack.delivery.position
-            sub.attempts.forget(lease.messages[first:position + (ack.status == "completed")])
             if ack.status == "completed":
-                lease.finish(position)
+                lease.finish(ack.delivery.position)
                 # A crash would repeat the jobs that were completed behind a deferred ack.
                 if lease.finished == len(lease.messages) or not (lease.deferred_sent or now() - lease.deferred_at >= sub.lease):
                     continue
                 ack = Ack(Delivery(lease, lease.finished), "retry")
             elif not sub.is_stopping() and lease.defer(ack):
-                sub.attempts.give_back(ack, end=position + 1)
                 continue
             await self._give_back(ack)
             if lease.finished == ack.delivery.position:
@@ -94,7 +91,6 @@ class Worker:
         return None
 
     async def _give_back(self, ack: Ack) -> None:
-        self._sub.attempts.give_back(ack)
         await self._sub.yield_to_polls()
         await self._send(ack.delivery.lease, ack)
 

@@ -229,11 +229,9 @@ export class Lease {
   /** In an ordered batch, the last ack completes all messages and the first is named in a refusal. */
   #batchAcks(first: number, last: number, transaction: Transaction): wire.AckRequest[] {
     if (first === last) return [this.#wireAck(last)];
-    const ids = this.messages.slice(first, last + 1).map((message) => message.transactionId);
-    // Servers up to 0.3.0 can deliver an id twice in one pop, and then complete only up to the earlier message.
-    const lastIsUnique = ids.findIndex((id) => id === ids.at(-1)) === last - first;
     // The server warns of a delayed push that has the id of an ack.
-    if (this.unordered || transaction.hasTimers || !lastIsUnique) return ids.map((_, i) => this.#wireAck(first + i));
+    if (this.unordered || transaction.hasTimers)
+      return this.messages.slice(first, last + 1).map((_, i) => this.#wireAck(first + i));
     return [this.#wireAck(first), this.#wireAck(last)];
   }
 

@@ -23,9 +23,9 @@ export abstract class BaseMessage<T> {
   readonly createdAt: Date;
   /** Counts this message's deliveries to the group, from 1. */
   readonly deliveryAttempt: number;
-  /** Counts the earlier deliveries that failed. Always 0 from servers up to 0.6.0. */
+  /** Counts the earlier deliveries that failed. */
   readonly failures: number;
-  /** The queue's retries are used up, so another failure is final. Always false from servers up to 0.6.0. */
+  /** The queue's retries are used up, so another failure is final. */
   readonly lastAttempt: boolean;
   /** The payload. If it does not decode, reading it throws a `Reject`; a consumer never hands such a message over. */
   declare readonly data: T;

@@ -79,10 +79,8 @@ export function encodeItem<T>(
   const payload = encode(data, codec);
   const due = dueTime(options);
   if (due) {
-    // Servers up to 0.6.0 refuse the name pushUnique, instead of ignoring the options.
-    const op = unique || replace ? 'pushUnique' : 'push';
     const timer = {
-      op,
+      op: 'push',
       queue,
       partition,
       txn: transactionId,
@@ -152,7 +150,7 @@ export async function sendItems(
   const { body, status, requestId, headers } = await transport.send<wire.PushResult[] | undefined>({
     method: 'POST',
     path: '/push',
-    query: { spool: transport.spool && !items.some((item) => item.unique) ? undefined : false },
+    query: { spool: transport.spool ? undefined : false },
     ...requestBody('items', items),
     repeatable: true,
     retry,
@@ -162,14 +160,8 @@ export async function sendItems(
   // A batch of more than half the burst waits for a nearly full bucket, which overflows and wastes part of the rate.
   const burst = /"(?:key_)?msgs";q=(\d+)/.exec(headers.get('ratelimit-policy') ?? '')?.[1];
   if (burst) onLimit?.(Math.ceil(Number(burst) / 2));
-  return items.map(({ transactionId, unique }, i) => {
+  return items.map(({ transactionId }, i) => {
     const result = body?.[i] as wire.PushResult;
-    if (unique && result.status === 'duplicate' && !result.dedupUntil) {
-      const message = 'this server is too old for dedupUntil, and took the push for a duplicate; upgrade it';
-      const outcome = retry.unsure ? 'unknown' : 'none';
-      const error = new QueengateError(message, { code: 'invalid_request', status, requestId, outcome });
-      return { status: 'failed', transactionId, error };
-    }
     if (result.status !== 'failed') {
       const messageId = result.status === 'buffered' ? null : result.message_id;
       return { status: result.status, transactionId, messageId, offset: result.offset ?? null };

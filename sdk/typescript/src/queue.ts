@@ -142,7 +142,7 @@ export class Queue<T = unknown> {
     const writes = [resource('queue', this.name)];
     const call = { method: 'POST', path: '/configure', body, repeatable: true, writes, signal } as const;
     const result = (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
-    // The server ignores settings that it does not know, and an older one knows fewer.
+    // The server ignores settings that it does not know, such as misspelled ones.
     const ignored = Object.entries<unknown>(settings).find(([name, value]) => value !== undefined && !(name in result));
     if (ignored) {
       const message = `the server has no setting ${JSON.stringify(ignored[0])}; it applied the others`;

@@ -21,9 +21,14 @@ export interface Timer {
   deliverAt: Date;
 }
 
-function delayOf(options: TimerOptions): number {
+function timerDue(options: TimerOptions): { delayMs: number } | { runAt: string } {
   const due = dueTime({ delayMs: options.delayMs, at: options.at ?? undefined }); // a null at means none
   if (!due) throw invalidArgument('a timer needs delayMs or at');
+  return due;
+}
+
+function delayOf(options: TimerOptions): number {
+  const due = timerDue(options);
   return 'delayMs' in due ? due.delayMs : Math.max(0, Date.parse(due.runAt) - Date.now());
 }
 
@@ -40,8 +45,7 @@ export function encodeTimer<T>(
     queue,
     timerKey: key,
     partition: options.partition,
-    delayMs: delayOf(options), // servers up to 0.6.0 ignore a schedule's runAt
-    runAt: options.at?.toISOString(),
+    ...timerDue(options),
     txn: options.transactionId || newTransactionId(),
     payload: toBase64(encode(data, codec)),
   };

@@ -378,10 +378,6 @@ function parseResponse<T>(
   const claimed = (body ?? {}) as Partial<wire.Error>;
   const ours = typeof claimed.error === 'string' && typeof claimed.code === 'string';
   const refusal = ours ? claimed : {};
-  // The word is the `reason`, or a transaction's `detail`.
-  if (refusal.code === 'timers_bad_request' && text.includes('"timers_unknown_op"')) {
-    refusal.error = 'this server is too old for a delayed push, or for its options; upgrade it, or schedule a timer';
-  }
   // A reverse proxy may answer 404 while its backend restarts.
   const outage = urlWorks && !ours && !requestId && !ABOUT_THE_REQUEST.includes(status);
   const Class = outage || status >= 500 ? UnavailableError : (ERROR_CLASSES[status] ?? QueengateError);

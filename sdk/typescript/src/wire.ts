@@ -20,7 +20,6 @@ export interface PushItem {
 }
 
 export interface PushResult {
-  dedupUntil?: 'started' | 'finished';
   message_id: string;
   status: 'queued' | 'duplicate' | 'buffered' | 'failed';
   offset?: number;

@@ -127,6 +127,13 @@ await describe('the SDK', { concurrency: true }, () => {
     await assert.rejects(queue.settings(), { status: 404 });
   });
 
+  void it('reports a setting that the server does not know, and applies the others', async () => {
+    const queue = qg.queue(crypto.randomUUID());
+    const changes = { retryLimit: 7, retryLimt: 1 };
+    await assert.rejects(queue.configure(changes), { ...invalid, outcome: 'unknown', message: /retryLimt/ });
+    assert.equal((await queue.settings()).retryLimit, 7);
+  });
+
   void it('enables completed retention with one setting, and keeps the others', async () => {
     const queue = qg.queue(crypto.randomUUID());
     const before = await queue.configure({ retryLimit: 7, completedRetentionSeconds: 5 });

@@ -165,8 +165,8 @@ class Starts(Scenario):
         self.assertNotIn(DROPPED, worker.log())
         self.assertNotIn("started/", str(requests("/kv")))
 
-    def renewals(self):
-        """Holds 40 leases for longer than their length, and returns the requests that renewed them."""
+    def shared_renewals(self):
+        """Holds 40 leases for longer than their length, and counts the requests that renew them."""
         names = [str(n) for n in range(40)]
         group(map(hold.s, names))()
         worker = self.first_worker(lease=30, worker_prefetch_multiplier=40)
@@ -176,12 +176,4 @@ class Starts(Scenario):
         sent = requests("/lease")
         finish(*names)
         self.check_runs(worker, *names)
-        return sent
-
-    def shared_renewals(self):
-        self.assertLess(len(self.renewals()), 60)  # 3 on an idle machine, and 120 if each goes alone
-
-    def renewals_on_an_older_server(self):
-        sent = self.renewals()
-        self.assertIn("also", sent[0])
-        self.assertNotIn("also", str(sent[-40:]))
+        self.assertLess(len(sent), 60)  # 3 on an idle machine, and 120 if each goes alone

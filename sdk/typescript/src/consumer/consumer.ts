@@ -2,7 +2,6 @@ import type { PayloadOptions } from '../codec.js';
 import { DEFAULT_BATCH } from '../pop.js';
 import { onAbort } from '../time.js';
 import { BacklogWatch } from './backlog.js';
-import { Backoff } from './backoff.js';
 import type { Context } from './context.js';
 import { type Handler, HandlerRunner } from './handler.js';
 import { Polls } from './polls.js';
@@ -13,18 +12,17 @@ import { Worker } from './worker.js';
 export async function consume<T>(context: Context, payload: PayloadOptions<T>, handler: Handler<T>): Promise<void> {
   const { transport, queue, options, concurrency, shutdown } = context;
   const { group, batch = DEFAULT_BATCH } = options;
-  const backoff = new Backoff(context);
   const polls = new Polls(context, Boolean(payload.codec));
-  const acks = new SharedAcks(context, polls, backoff);
+  const acks = new SharedAcks(context, polls);
   const backlog = new BacklogWatch(transport, queue, { group, batch, concurrency });
-  const parts = { payload, backoff, polls, acks, backlog };
+  const parts = { payload, polls, acks, backlog };
 
   const unsubscribe = onAbort(options.signal, () => shutdown.begin());
   void backlog.run(shutdown.stopping);
   // A worker may be waiting for a handler's commit that has its own signal, which the consumer cannot abort.
   const abandoned = new Promise<void>((resolve) => onAbort(shutdown.abandoningAcks, resolve));
   const workers = Array.from({ length: concurrency }, () => {
-    const worker = new Worker(context, parts, new HandlerRunner(context, backoff, handler));
+    const worker = new Worker(context, parts, new HandlerRunner(context, handler));
     return Promise.race([worker.run(), abandoned]).finally(() => shutdown.begin());
   });
   const results = await Promise.allSettled(workers);

@@ -3,7 +3,7 @@ import { Later, Reject } from '../errors.js';
 import type { Nack } from '../lease.js';
 import { errorText, type Message } from '../message.js';
 import { onAbort } from '../time.js';
-import type { Backoff } from './backoff.js';
+import { retryDelayMs } from './backoff.js';
 import type { Context } from './context.js';
 import type { Renewal } from './renewal.js';
 
@@ -21,7 +21,6 @@ export class HandlerRunner<T> {
 
   constructor(
     private readonly context: Context,
-    private readonly backoff: Backoff,
     private readonly handler: Handler<T>,
   ) {
     onAbort(context.shutdown.cancellingHandlers, () => {
@@ -58,7 +57,6 @@ export class HandlerRunner<T> {
         (span?.within(() => this.#call(message)) ?? this.#call(message)).then(resolve, reject);
       });
       span?.end();
-      this.backoff.forget(message);
       return undefined;
     } catch (error) {
       failure = error;
@@ -97,7 +95,6 @@ export class HandlerRunner<T> {
     await lease.idle();
     if (lease.completed > index) {
       transport.warn(`handler failed after committing ${name}; it stays completed`, error);
-      this.backoff.forget(message);
       return undefined;
     }
     if (message.jobCancelled) return { status: 'retry' }; // its refusal is logged as the cancel
@@ -112,7 +109,7 @@ export class HandlerRunner<T> {
       return { status: 'retry' };
     }
     transport.warn(`handler failed on ${name}, delivery ${message.deliveryAttempt}`, error);
-    const delayMs = this.backoff.delayMs(message, error);
+    const delayMs = retryDelayMs(this.context, message, error);
     return { status: 'failed', error: errorText(error, options.includeStack), delayMs };
   }
 

@@ -23,7 +23,7 @@ interface IdleWorker {
 
 /** Lets free workers share polls. A poll asks for one lease per worker, so no job waits behind another. */
 export class Polls {
-  /** False while the server returns one lease per response, as 0.4.0 does. Every delivery updates it. */
+  /** False if the server ignores `leases` for this kind of pop. Every delivery updates it. */
   severalLeases = true;
   /** The workers for which no poll is asking. */
   readonly #idle: IdleWorker[] = [];

@@ -7,7 +7,6 @@ import { popQuery } from '../pop.js';
 import { RateLimitRetry } from '../retry.js';
 import { onAbort, sleep } from '../time.js';
 import type * as wire from '../wire.js';
-import type { Backoff } from './backoff.js';
 import type { Context } from './context.js';
 import type { Polls } from './polls.js';
 
@@ -41,7 +40,6 @@ export class SharedAcks {
   constructor(
     private readonly context: Context,
     private readonly polls: Polls,
-    private readonly backoff: Backoff,
   ) {
     // With half of the workers in each request, the process handles one half while the server commits for the other.
     const limit = Math.min(Math.max(Math.ceil(context.concurrency / 2), MIN_SHARED_LEASES), MAX_SHARED_LEASES);
@@ -136,7 +134,6 @@ export class SharedAcks {
 
   async #release(lease: Lease): Promise<undefined> {
     const { transport, queue, shutdown } = this.context;
-    this.backoff.recordNack(lease, { status: 'retry' });
     const released = lease.nack(0, { status: 'retry' }, { signal: shutdown.abandoningAcks });
     await released.catch((error: unknown) => transport.warn(`cannot release messages of ${queue}`, error));
   }

@@ -3,7 +3,6 @@ import type { PayloadOptions } from '../codec.js';
 import type { Lease, Nack } from '../lease.js';
 import { Message } from '../message.js';
 import type { BacklogWatch } from './backlog.js';
-import type { Backoff } from './backoff.js';
 import type { Context } from './context.js';
 import { pauseAfterBlock, urgent } from './event-loop.js';
 import type { HandlerRunner } from './handler.js';
@@ -16,7 +15,6 @@ interface Parts<T> {
   payload: PayloadOptions<T>;
   polls: Polls;
   acks: SharedAcks;
-  backoff: Backoff;
   backlog: BacklogWatch;
 }
 
@@ -76,7 +74,6 @@ export class Worker<T> {
         : await this.runner.run(new Message({ lease, index, payload: this.parts.payload }), renewal);
       if (renewal.lost) break;
       if (nack) {
-        this.parts.backoff.recordNack(lease, nack);
         if (skip || nack.holdPartition || shutdown.hasBegun() || !lease.mayDefer) return nack;
         lease.defer(nack);
       } else {
