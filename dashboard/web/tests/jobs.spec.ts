@@ -277,22 +277,6 @@ for (const action of ['Delete all', 'Replay all'])
     expect(await tenant.api('GET', '/dlq?queue=mail')).toMatchObject({ total: 11 });
   });
 
-test('Delete all asks again if jobs have died and the broker knows no exact end @long', async ({ ui, tenant }) => {
-  await ui.page.route(/dlq\?.*before=/, (route) =>
-    route.fulfill({ status: 400, json: { error: 'unknown parameter' } }),
-  );
-  await killJobs(tenant, 'test', 1);
-  await ui.open('dead-letters', { queue: 'mail' });
-  await ui.click('Delete all');
-  await expect(ui.dialog).toContainText('1 dead letter');
-  await killJobs(tenant, 'test', 1);
-  await ui.submit('Delete all', { 'Type “mail” to confirm': 'mail' });
-  await ui.expectError('have changed');
-  await expect(ui.dialog).toContainText('2 dead letters');
-  await ui.save('Delete all');
-  await ui.expectToast('2 dead letters deleted');
-});
-
 test('Retry all now takes only the partition that the list shows', async ({ ui, tenant }) => {
   await runJobs(tenant, 1, 'failed');
   await tenant.push('mail');
@@ -327,19 +311,6 @@ test("a job's page has each group's state, error and dead letter", async ({ ui, 
   await ui.click('Delete', ui.row('mailer'));
   await ui.confirm('Delete', 'delete');
   expect(await tenant.api('GET', '/dlq?queue=orders')).toMatchObject({ messages: [] });
-});
-
-test("a job's page names the dead letter that a broker of 0.8.0 reports", async ({ ui, tenant }) => {
-  await ui.page.route('**/partitions/*/messages/0', async (route) => {
-    const json = (await (await route.fetch()).json()) as { consumerGroups: object[] };
-    json.consumerGroups = json.consumerGroups.map((g) => ({ ...g, state: undefined, deadLetter: undefined }));
-    await route.fulfill({ json });
-  });
-  await openSharedJob(ui, tenant);
-  await expect(ui.row(/./)).toHaveText([/^billingFinished/, /^ledgerFinished/, /^mailerDead.*smtp down/]);
-  await ui.click('Replay');
-  await expect(ui.dialog).toContainText('Consumer groupmailer');
-  await ui.page.unrouteAll({ behavior: 'ignoreErrors' });
 });
 
 test('the filter Error selects an error of several lines', async ({ ui, tenant }) => {

@@ -48,8 +48,7 @@ export interface QueueDetail {
   createdAt: string;
   options: QueueOptions;
   partitions: Partition[];
-  /** Absent on brokers of the previous release, which list every partition. */
-  partitionCount?: number;
+  partitionCount: number;
   totals: Counts;
   retainedBytes: number;
 }
@@ -138,15 +137,12 @@ export interface Message extends Job {
   status: string;
   producerSub: string | null;
   retryCount: number;
-  errorMessage?: string | null;
   consumerGroups?: GroupJob[];
 }
 
 export interface GroupJob extends Delivery {
   name: string;
-  consumed: boolean;
-  /** Brokers of release 0.8.0 send neither this nor `deadLetter`. */
-  state?: string;
+  state: string;
   /** Its id is null once it has been replayed. */
   deadLetter?: { id: string | null; error: string; failures: number; failedAt: string | null };
 }

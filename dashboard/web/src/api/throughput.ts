@@ -8,8 +8,8 @@ interface QueueOps {
     bucket: string;
     pushPerSecond: number;
     popPerSecond: number;
-    completedPerSecond?: number;
-    failedPerSecond?: number;
+    completedPerSecond: number;
+    failedPerSecond: number;
   }[];
 }
 
@@ -19,9 +19,9 @@ interface MinuteTotals {
   dataPoints: {
     timestamp: string;
     messages: number;
-    popMessages?: number;
-    completedMessages?: number;
-    failedMessages?: number;
+    popMessages: number;
+    completedMessages: number;
+    failedMessages: number;
   }[];
 }
 
@@ -29,9 +29,6 @@ interface MinuteTotals {
 const historyDelaySeconds = 65;
 
 const seconds = (time: string) => Date.parse(time) / 1000;
-
-/** Brokers of the previous release omit the last series, which are then drawn as gaps. */
-const reported = (...values: (number | undefined)[]) => values.filter((n) => n !== undefined);
 
 /** Adds the buckets without traffic, which the server omits. */
 function fillIdle({ from, to }: QueueOps['timeRange'], step: number, samples: Sample[]): Sample[] {
@@ -47,10 +44,7 @@ export function queueRates({ timeRange, bucketMinutes, series }: QueueOps) {
   return fillIdle(
     timeRange,
     bucketMinutes * 60,
-    series.map((r) => [
-      seconds(r.bucket),
-      ...reported(r.pushPerSecond, r.popPerSecond, r.completedPerSecond, r.failedPerSecond),
-    ]),
+    series.map((r) => [seconds(r.bucket), r.pushPerSecond, r.popPerSecond, r.completedPerSecond, r.failedPerSecond]),
   );
 }
 
@@ -60,7 +54,7 @@ export function clusterRates(totals: MinuteTotals) {
     60,
     totals.dataPoints.map((p) => [
       seconds(p.timestamp),
-      ...reported(p.messages, p.popMessages, p.completedMessages, p.failedMessages).map((n) => n / 60),
+      ...[p.messages, p.popMessages, p.completedMessages, p.failedMessages].map((n) => n / 60),
     ]),
   );
 }

@@ -22,7 +22,7 @@ interface Settings {
   waiting: number;
   failing: boolean;
   next_attempt_at?: string;
-  findings?: Finding[]; // a gateway of 0.6.0 sends none
+  findings: Finding[];
 }
 
 interface Finding {
@@ -41,7 +41,7 @@ export function Notifications() {
           <>
             <Delivery of={settings} />
             <Choices of={settings} />
-            {!!settings.findings?.length && <Mutes findings={settings.findings} />}
+            {settings.findings.length > 0 && <Mutes findings={settings.findings} />}
           </>
         )}
       </Loaded>

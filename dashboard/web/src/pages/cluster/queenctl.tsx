@@ -60,7 +60,7 @@ export function Queenctl({ packages, apiKey }: { packages?: Packages; apiKey: st
             <Code label={`Download queenctl for ${processor}`} text={shell.download(file)} />
           </Fragment>
         ))}
-        {packages?.go ? (
+        {packages ? (
           <>
             <p>{offered.length ? 'Or build' : 'Build'} it with Go:</p>
             <Code label="Build queenctl" text={shell.build(packages.go)} />

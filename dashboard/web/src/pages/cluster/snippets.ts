@@ -175,8 +175,8 @@ export function guide(language: string) {
 export interface Packages {
   npm: string;
   python: string;
-  /** The source archive of the Go SDK and queenctl. A gateway of release 0.5.0 has none. */
-  go?: string;
+  /** The source archive of the Go SDK and queenctl. */
+  go: string;
   queenctl?: string;
   queenctlPlatform?: string;
   [build: `queenctl-${string}`]: string | undefined;
@@ -213,7 +213,7 @@ export function installation(language: string, packages?: Packages) {
         ? download('pip', packages.python)
         : fromGit('pip install "git+$REPO@$REF#subdirectory=sdk/python"');
     case 'go':
-      if (packages?.go) return unpackGo(packages.go);
+      if (packages) return unpackGo(packages.go);
       return fromGit(
         'go mod edit -replace "github.com/queengate/queengate=${REPO#https://}@$REF" && GOPRIVATE="${REPO#https://}" go mod tidy',
         ' once your module contains the code below',

@@ -1,7 +1,7 @@
 // Actions on all dead letters that match the list's filter. The API calls a bulk replay a redrive.
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import { path, toApiError } from '../../api/http';
+import { path } from '../../api/http';
 import { listJobs } from '../../api/job-list';
 import type { JobFilter } from '../../api/jobs';
 import { live, mapQuery, slow, useQuery } from '../../api/query';
@@ -110,16 +110,9 @@ function ReplayAll({ filter }: { filter: JobFilter }) {
 
 function DeleteAll({ filter }: { filter: JobFilter }) {
   const [request, matches] = useMatches(filter);
-  const purge = (end: object) =>
-    api.delete<{ deleted: number; more: boolean }>(withQuery('/api/v1/dlq', { ...filter, ...end }));
   async function remove() {
-    const before = request?.filter.to;
-    const { deleted, more } = await purge({ before }).catch(async (error: unknown) => {
-      // A broker of 0.7.0 refuses `before`. Its `to` includes a whole minute, which is safe only if no job has died since.
-      if (toApiError(error).status !== 400) throw error;
-      if ((await endOf(filter)) !== before) throw new Error('The dead letters have changed. Check the new count.');
-      return purge({ to: before });
-    });
+    const target = withQuery('/api/v1/dlq', { ...filter, before: request?.filter.to });
+    const { deleted, more } = await api.delete<{ deleted: number; more: boolean }>(target);
     if (more) throw new Error(`${plural(deleted, 'dead letter')} deleted, and more remain. Delete again to continue.`);
     return `${plural(deleted, 'dead letter')} deleted`;
   }

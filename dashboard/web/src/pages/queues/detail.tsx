@@ -21,7 +21,7 @@ import { QueueStorage } from './storage';
 
 function Totals({ of: detail }: { of: QueueDetail }) {
   const { pending, processing, deadLetter, total } = detail.totals;
-  const partitions = plural(detail.partitionCount ?? detail.partitions.length, 'partition');
+  const partitions = plural(detail.partitionCount, 'partition');
   return (
     <dl class="stats">
       <Stat label="Backlog" value={count(pending)} note="unfinished jobs" />
@@ -112,7 +112,7 @@ export function Queue() {
   );
 }
 
-function Partitions({ detail: { name: queue, partitions, partitionCount = 0 } }: { detail: QueueDetail }) {
+function Partitions({ detail: { name: queue, partitions, partitionCount } }: { detail: QueueDetail }) {
   const cut = partitionCount > partitions.length;
   return (
     <Card title="Partitions" about={cut ? `The first ${count(partitions.length)}, by name` : undefined}>

@@ -13,31 +13,13 @@ import { DeleteButton, ReplayButton } from './dead-letters';
 import { GroupLink, LastError, NextAttempt } from './delivery';
 import { CancelJobs, DeadLetterMessage, RetryNow } from './job-actions';
 
-/** A broker of release 0.8.0 gives the state and dead letter only of the group that has fared worst. */
-function groupsOf(m: Message): GroupJob[] {
-  return (m.consumerGroups ?? []).map((g) => {
-    if (g.state) return g;
-    if (g.name !== m.consumerGroup) return { ...g, state: g.consumed ? 'finished' : unfinishedState(g) };
-    const error = m.errorMessage ?? m.lastError ?? '';
-    const deadLetter = { id: m.deadLetterId, error, failures: m.attempts, failedAt: m.failedAt };
-    return { ...g, state: m.state, ...(m.failedAt && { deadLetter }) };
-  });
-}
-
-const unfinishedState = (g: GroupJob) => (g.leaseExpiresAt ? 'running' : g.deliveries ? 'retrying' : 'waiting');
-
-const isUnfinished = ({ state = '' }: GroupJob) => unfinishedStates.includes(state);
+const isUnfinished = ({ state }: GroupJob) => unfinishedStates.includes(state);
 
 /** The whole error of each dead letter. The table has room only for its start. */
 export function DeadLetterErrors({ of: message }: { of: Message }) {
-  const letters = groupsOf(message).flatMap((g) => (g.deadLetter?.id ? { ...g.deadLetter, group: g.name } : []));
-  // A broker of release 0.8.0 does not list a deleted group.
-  if (!letters.length && message.errorMessage)
-    return (
-      <Notice tone="warn">
-        Dead-lettered:<div class="error-text">{message.errorMessage}</div>
-      </Notice>
-    );
+  const letters = (message.consumerGroups ?? []).flatMap((g) =>
+    g.deadLetter?.id ? { ...g.deadLetter, group: g.name } : [],
+  );
   return (
     <>
       {letters.map(({ group, failedAt, failures, error }) => (
@@ -63,11 +45,11 @@ export function JobGroups({ of: message }: { of: Message }) {
       <Table<GroupJob>
         label="Consumer groups"
         rowId={(g) => g.name}
-        rows={groupsOf(message)}
+        rows={message.consumerGroups ?? []}
         empty={<Notice>No group has polled this partition yet.</Notice>}
         columns={[
           { title: 'Group', cell: (g) => <GroupLink group={g.name} queue={message.queue} /> },
-          { title: 'State', cell: (g) => <Status of={g.state ?? ''} /> },
+          { title: 'State', cell: (g) => <Status of={g.state} /> },
           { title: 'Attempts', kind: 'numeric', cell: (g) => isUnfinished(g) && count(g.deliveries) },
           { title: 'Last error', kind: 'wrap', cell: (g) => <GroupError of={g} /> },
           { title: 'Next attempt', cell: (g) => isUnfinished(g) && <NextAttempt of={g} /> },
