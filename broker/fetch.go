@@ -253,7 +253,7 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[store.S
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	blobs, err := b.db.Blobs(ctx, ranges[0].Life, missing)
+	blobs, err := b.db.Blobs(ctx, x.Caller.Tenant, ranges[0].Life, missing)
 	if err != nil {
 		return nil, err
 	}

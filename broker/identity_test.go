@@ -214,7 +214,7 @@ func TestCachedTokenExpires(t *testing.T) {
 	}
 }
 
-// A token without a weight, as from an older gateway, gives the default weight.
+// A token without a weight gives the default weight.
 func TestTenantWeightComesFromTheNewestToken(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)

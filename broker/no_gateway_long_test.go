@@ -34,7 +34,7 @@ func newGatewayCell(t *testing.T) *gatewayCell {
 	}
 }
 
-// announce does what a gateway of 0.7.0 or later does every second, until the test ends.
+// announce does what a gateway does every second, until the test ends.
 func (c *gatewayCell) announce(reason lineage.Reason) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup

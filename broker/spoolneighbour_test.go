@@ -9,7 +9,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
@@ -26,14 +25,14 @@ type slowHashes struct {
 	release chan struct{}
 }
 
-func (s *slowHashes) Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error) {
-	if tenant, _ := dbwork.Tenant(ctx); tenant == s.tenant {
+func (s *slowHashes) Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error) {
+	if read.Tenant == s.tenant {
 		select {
 		case <-s.release:
 		case <-ctx.Done():
 		}
 	}
-	return s.Store.Sidecar(ctx, partition, window, after, each)
+	return s.Store.Sidecar(ctx, read, each)
 }
 
 // The neighbour has messages in the slow tenant's first batch, in later ones, and in later files.

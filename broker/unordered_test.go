@@ -326,11 +326,6 @@ func TestWhatCannotWorkOnAnUnorderedQueueIsRefused(t *testing.T) {
 		t.Helper()
 		refused(status, cause, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"mode":"replace","options":{%s}}`, queue, options))
 	}
-	w.sql("INSERT INTO queen.brokers VALUES (gen_random_uuid(), 'old', 1, now(), now())")
-	configure(409, "every broker", "q", `"unordered":true`)
-	w.sql("UPDATE queen.brokers SET seen_at = now() - interval '2 minutes'")
-	w.b.history.Flush(t.Context(), time.Now())
-
 	configure(400, "need unordered", "q", `"maxLeases":2`)
 	configure(200, `"unordered":true,"maxBatch":1,"maxLeases":2`, "q", `"unordered":true,"maxLeases":2`)
 	configure(200, `"unordered":true,"maxBatch":1,"maxLeases":2`, "q", `"retryLimit":9`)

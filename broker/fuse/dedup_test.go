@@ -414,7 +414,7 @@ func TestDedupCacheIsIgnoredAfterFailover(t *testing.T) {
 		"a transaction": func(w *world) string {
 			h := w.Hold([]store.Partition{partition(1, hour)})
 			defer h.Release()
-			return fmt.Sprint(w.db.counts(h.Vouched(1, hashesOf("y"))))
+			return fmt.Sprint(w.db.counts(vouched(h, 1, "y")))
 		},
 	} {
 		t.Run(way, func(t *testing.T) {

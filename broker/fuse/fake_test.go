@@ -249,23 +249,23 @@ func (p *fakePart) probe(hashes []byte, verified int64, since time.Time, looked 
 	return dups
 }
 
-func (db *fakeDB) Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error) {
+func (db *fakeDB) Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error) {
 	if db.reads != nil {
-		if err := db.reads(partition); err != nil {
+		if err := db.reads(read.Partition); err != nil {
 			return store.Watermark{Offset: -1}, err
 		}
 	}
 	db.mu.Lock()
-	p := db.parts[partition]
+	p := db.parts[read.Partition]
 	if p == nil {
 		db.mu.Unlock()
 		return store.Watermark{Offset: -1}, nil
 	}
-	life, rows, last, since := db.life, slices.Clone(p.rows), int64(len(p.messages))-1, db.clock.Add(-window)
+	life, rows, last, since := db.life, slices.Clone(p.rows), int64(len(p.messages))-1, db.clock.Add(-read.Window)
 	db.mu.Unlock()
 	for _, r := range rows {
 		end := r.base + int64(len(r.hashes)) - 1
-		if end <= after || r.at.Before(since) {
+		if end <= read.After || r.at.Before(since) {
 			continue
 		}
 		if err := ctx.Err(); err != nil {

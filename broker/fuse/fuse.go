@@ -25,7 +25,7 @@ type Pusher interface {
 	PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error)
 	// PushBundleWait is PushBundle that waits for the rows, within the session's lock_timeout.
 	PushBundleWait(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error)
-	Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error)
+	Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error)
 }
 
 // Config holds the limits of a Fuser. Zero values take the defaults shown.

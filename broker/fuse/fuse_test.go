@@ -591,7 +591,7 @@ func (a answering) PushBundleWait(context.Context, []store.Segment) ([]store.Pus
 	return a, nil
 }
 
-func (answering) Sidecar(context.Context, int64, time.Duration, int64, func(store.SidecarRow)) (store.Watermark, error) {
+func (answering) Sidecar(context.Context, store.SidecarRead, func(store.SidecarRow)) (store.Watermark, error) {
 	return store.Watermark{Offset: -1}, nil
 }
 

@@ -140,14 +140,9 @@ func (h *Held) entry(p *heldPart) *entry {
 	return nil
 }
 
-// Vouched returns the watermark up to which the cache guarantees that the partition's window has none of the hashes,
-// which are 16 bytes each. Use it as store.Segment.Verified. Its offset is -1 if the cache guarantees nothing.
-func (h *Held) Vouched(partition int64, hashes []byte) store.Watermark {
-	verified, _ := h.Check(partition, dedup.IDsOf(nil, hashes))
-	return verified
-}
-
-// Check returns the results of Vouched and Unseen. It can also rule out evicted ids, because it has their keys.
+// Check returns the watermark up to which the cache guarantees that the partition's window has none of the ids, for use as
+// store.Segment.Verified. Its offset is -1 if the cache guarantees nothing. unseen reports that the held partition can store the ids
+// without a search for duplicates: it has no dedup window, or its window is cached and has none of them.
 func (h *Held) Check(partition int64, ids []dedup.ID) (verified store.Watermark, unseen bool) {
 	p := h.part(partition)
 	if p == nil || p.DedupWindow <= 0 {
@@ -196,18 +191,6 @@ func (h *Held) Search(partition int64, ids []dedup.ID) store.Watermark {
 func (h *Held) Has(partition *store.Partition) bool {
 	p := h.part(partition.ID)
 	return p != nil && p.Partition == *partition
-}
-
-// Unseen reports whether a held partition can store these hashes without a search for duplicates: it has no dedup window,
-// or its window is cached and has none of them.
-func (h *Held) Unseen(partition int64, hashes []byte) bool {
-	_, unseen := h.Check(partition, dedup.IDsOf(nil, hashes))
-	return unseen
-}
-
-// Stored is StoredSegment for a segment of which only the hashes are known.
-func (h *Held) Stored(partition int64, hashes []byte, v *store.PushVerdict) {
-	h.StoredSegment(&store.Segment{PartitionID: partition, Hashes: hashes}, v)
 }
 
 // StoredSegment adds the ids of a committed segment to the cache.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
@@ -17,13 +18,24 @@ import (
 
 func hashesOf(ids ...string) []byte { return segment.AppendHashes(nil, framesOf(ids...)) }
 
-// write stores ids in a held partition as a transaction does, and reports them with Stored.
+func vouched(h *fuse.Held, p int64, ids ...string) store.Watermark {
+	verified, _ := h.Check(p, dedup.IDsOf(nil, hashesOf(ids...)))
+	return verified
+}
+
+func unseen(h *fuse.Held, p int64, ids ...string) bool {
+	_, ok := h.Check(p, dedup.IDsOf(nil, hashesOf(ids...)))
+	return ok
+}
+
+// write stores ids in a held partition as a transaction does, and reports them with StoredSegment.
 func (w *world) write(h *fuse.Held, p int64, ids ...string) {
 	w.db.foreign(p, ids...)
 	w.db.mu.Lock()
 	row := w.db.parts[p].rows[len(w.db.parts[p].rows)-1]
 	w.db.mu.Unlock()
-	h.Stored(p, hashesOf(ids...), &store.PushVerdict{Base: row.base, CreatedAt: row.at, Life: w.db.life})
+	segment := &store.Segment{PartitionID: p, Hashes: hashesOf(ids...)}
+	h.StoredSegment(segment, &store.PushVerdict{Base: row.base, CreatedAt: row.at, Life: w.db.life})
 }
 
 func TestPushesWaitWhileTheirPartitionIsHeld(t *testing.T) {
@@ -58,16 +70,16 @@ func TestHolderSharesTheDedupCache(t *testing.T) {
 		synctest.Wait()
 		h := w.Hold([]store.Partition{partition(3, 0), partition(1, hour), partition(2, hour)})
 		want(t, "reads", w.Stats().Hydrations, uint64(2))
-		want(t, "new ids", h.Vouched(1, hashesOf("x", "y")).Offset, int64(2))
-		want(t, "an id seen before", h.Vouched(1, hashesOf("x", "b")).Offset, int64(0))
-		want(t, "the first id", h.Vouched(2, hashesOf("d")).Offset, int64(-1))
-		want(t, "without a window", h.Vouched(3, hashesOf("x")).Offset, int64(-1))
-		want(t, "not held", h.Vouched(77, hashesOf("x")).Offset, int64(-1))
+		want(t, "new ids", vouched(h, 1, "x", "y").Offset, int64(2))
+		want(t, "an id seen before", vouched(h, 1, "x", "b").Offset, int64(0))
+		want(t, "the first id", vouched(h, 2, "d").Offset, int64(-1))
+		want(t, "without a window", vouched(h, 3, "x").Offset, int64(-1))
+		want(t, "not held", vouched(h, 77, "x").Offset, int64(-1))
 		w.write(h, 1, "x")
-		want(t, "what the holder stored", h.Vouched(1, hashesOf("x")).Offset, int64(2))
-		want(t, "the watermark moves", h.Vouched(1, hashesOf("z")).Offset, int64(3))
+		want(t, "what the holder stored", vouched(h, 1, "x").Offset, int64(2))
+		want(t, "the watermark moves", vouched(h, 1, "z").Offset, int64(3))
 		h.Release()
-		want(t, "after the release", h.Vouched(1, hashesOf("z")).Offset, int64(-1))
+		want(t, "after the release", vouched(h, 1, "z").Offset, int64(-1))
 		w.stop()
 	})
 }
@@ -95,7 +107,7 @@ func TestForgetInvalidatesAHoldersWatermark(t *testing.T) {
 		w.push(partition(1, hour), "a")
 		h := w.Hold([]store.Partition{partition(1, hour)})
 		w.ForgetAll()
-		want(t, "watermark", h.Vouched(1, hashesOf("x")).Offset, int64(-1))
+		want(t, "watermark", vouched(h, 1, "x").Offset, int64(-1))
 		w.write(h, 1, "x")
 		h.Release()
 		want(t, "afterwards", show(w.push(partition(1, hour), "x")), "[d1]")
@@ -194,8 +206,8 @@ func TestAFuserThatDoesNotRunHoldsNothing(t *testing.T) {
 	w.push(partition(1, hour), "a")
 	w.stop()
 	h := w.Hold([]store.Partition{partition(1, hour)})
-	want(t, "watermark", h.Vouched(1, hashesOf("x")).Offset, int64(-1))
-	h.Stored(1, hashesOf("x"), &store.PushVerdict{Base: 1, CreatedAt: time.Now()})
+	want(t, "watermark", vouched(h, 1, "x").Offset, int64(-1))
+	h.StoredSegment(&store.Segment{PartitionID: 1, Hashes: hashesOf("x")}, &store.PushVerdict{Base: 1, CreatedAt: time.Now()})
 	h.Release()
 }
 
@@ -241,7 +253,7 @@ func TestPartitionsWithAReusedIDAreKeptApart(t *testing.T) {
 			t.Errorf("a push to the other: got %+v, want %s and no outcome", got, wire.DatabaseUnavailable)
 		}
 		other := w.Hold([]store.Partition{after})
-		want(t, "watermark of the other partition", other.Vouched(1, hashesOf("b")).Offset, int64(-1))
+		want(t, "watermark of the other partition", vouched(other, 1, "b").Offset, int64(-1))
 		other.Release()
 		h.Release()
 		want(t, "the first one", show(waiting()), "[1]")
@@ -260,7 +272,7 @@ func TestHoldWithinWaitsForABusyPartitionOnlyOnce(t *testing.T) {
 			began := time.Now()
 			h := w.HoldWithin(both, time.Second)
 			defer h.Release()
-			want(t, "unseen", []bool{h.Unseen(2, hashesOf("b")), h.Unseen(2, hashesOf("b", "a"))}, []bool{true, false})
+			want(t, "unseen", []bool{unseen(h, 2, "b"), unseen(h, 2, "b", "a")}, []bool{true, false})
 			want(t, "held with another window", h.Has(new(partition(2, 0))), false)
 			return fmt.Sprint(h.Has(&both[0]), h.Has(&both[1]), time.Since(began))
 		}

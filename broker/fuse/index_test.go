@@ -101,8 +101,8 @@ type slowReloads struct {
 	blocked, lookups atomic.Int32
 }
 
-func (s *slowReloads) Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error) {
-	if page := dedup.PageOf(ctx); page.Lookup != nil {
+func (s *slowReloads) Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error) {
+	if page := read.Page; page.Lookup != nil {
 		s.lookups.Add(1)
 	} else if !page.ExactWindow && page.SkipIndexed == 0 {
 		s.blocked.Add(1)
@@ -111,7 +111,7 @@ func (s *slowReloads) Sidecar(ctx context.Context, partition int64, window time.
 		case <-ctx.Done():
 		}
 	}
-	return s.observedStore.Sidecar(ctx, partition, window, after, each)
+	return s.observedStore.Sidecar(ctx, read, each)
 }
 
 func TestOwnIDsThatFitAreReloadedWhilePushesGoOn(t *testing.T) {

@@ -68,7 +68,7 @@ func (f *Fuser) load(ctx context.Context, wq *writeQueue, part store.Partition, 
 	if fresh {
 		e.reset(part.DedupWindow)
 	}
-	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), part.ID, e, page)
+	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), &part, e, page)
 	now := time.Now()
 
 	f.mu.Lock()
@@ -108,11 +108,12 @@ var (
 )
 
 // fill adds the rows after the entry's watermark and advances it. A partial load leaves the watermark unchanged.
-func (f *Fuser) fill(ctx context.Context, partition int64, e *entry, page *dedup.Page) error {
+func (f *Fuser) fill(ctx context.Context, part *store.Partition, e *entry, page *dedup.Page) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	uncharged, full := 0, false
-	upTo, err := readPage(ctx, f.db, partition, e.window, e.verified, page, func(row store.SidecarRow) {
+	read := store.SidecarRead{Tenant: part.Tenant, Partition: part.ID, Window: e.window, After: e.verified, Page: page}
+	upTo, err := readPage(ctx, f.db, read, func(row store.SidecarRow) {
 		if full {
 			return
 		}

@@ -45,7 +45,7 @@ func (f *Fuser) reloadIfDueLocked(s *search, e *entry, now time.Time) (temporary
 func (f *Fuser) reload(part store.Partition, old, next *entry) {
 	ctx := dbwork.ForTenant(f.loadCtx, part.Tenant)
 	for done := false; !done; {
-		err := f.fill(ctx, part.ID, next, &dedup.Page{Offsets: maxPage})
+		err := f.fill(ctx, &part, next, &dedup.Page{Offsets: maxPage})
 		now := time.Now()
 		f.mu.Lock()
 		failed := err != nil || !f.cache.account(next, now) || next.usage.evicted > 0 || next.dropped || old.dropped

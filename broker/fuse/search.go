@@ -122,7 +122,8 @@ func (s *search) step(ctx context.Context, db Pusher) (done bool, err error) {
 }
 
 func (s *search) read(ctx context.Context, db Pusher, page *dedup.Page) (store.Watermark, error) {
-	upTo, err := readPage(ctx, db, s.part.ID, s.part.DedupWindow, s.after, page, s.match)
+	read := store.SidecarRead{Tenant: s.part.Tenant, Partition: s.part.ID, Window: s.part.DedupWindow, After: s.after, Page: page}
+	upTo, err := readPage(ctx, db, read, s.match)
 	switch {
 	case err != nil:
 		return upTo, err
@@ -183,15 +184,13 @@ func (s *search) match(row store.SidecarRow) {
 }
 
 // readPage reads a page of hashes, and turns a panic into an error.
-func readPage(ctx context.Context, db Pusher, partition int64, window time.Duration, after int64, page *dedup.Page,
-	each func(store.SidecarRow),
-) (upTo store.Watermark, err error) {
+func readPage(ctx context.Context, db Pusher, read store.SidecarRead, each func(store.SidecarRow)) (upTo store.Watermark, err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			err = fmt.Errorf("read sidecar of partition %d: panic: %v", partition, v)
+			err = fmt.Errorf("read sidecar of partition %d: panic: %v", read.Partition, v)
 		}
 	}()
-	return db.Sidecar(dedup.WithPage(ctx, page), partition, window, after, each)
+	return db.Sidecar(ctx, read, each)
 }
 
 // advanceSearch is step with the statistics and the detection of a cache that is too small. The caller owns wq.

@@ -77,11 +77,11 @@ func (s *observedStore) PushBundle(ctx context.Context, segs []store.Segment) ([
 	return v, err
 }
 
-func (s *observedStore) Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error) {
-	if s.searched != nil && dedup.PageOf(ctx).ExactWindow {
-		defer s.searched(partition)
+func (s *observedStore) Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error) {
+	if s.searched != nil && read.Page.ExactWindow {
+		defer s.searched(read.Partition)
 	}
-	return s.Store.Sidecar(ctx, partition, window, after, func(row store.SidecarRow) {
+	return s.Store.Sidecar(ctx, read, func(row store.SidecarRow) {
 		s.hashes.Add(int64(len(row.Hashes) / 16))
 		each(row)
 	})
@@ -329,7 +329,7 @@ func (m *dedupModel) push(broker int, lookback time.Duration, frames []segment.F
 	}
 }
 
-// write stores a segment as a transaction does or, if held is nil, as a broker of 0.7.0 does.
+// write stores a segment as a transaction does or, if held is nil, without id ranges.
 func (m *dedupModel) write(held *fuse.Held, frames []segment.Frame) {
 	s := store.Segment{
 		PartitionID: m.part.ID, Tenant: m.part.Tenant, Count: len(frames), DedupWindow: m.part.DedupWindow,

@@ -83,21 +83,21 @@ func TestReadersWithoutACursor(t *testing.T) {
 		steps  steps
 		reader string
 	}{
-		"no other group":                {steps{create}, ""},
-		"empty poll":                    {steps{create, poll, subscribeLater}, unnamed},
-		"poll before the queue exists":  {steps{poll, create}, unnamed},
-		"namespace poll":                {steps{pollScope(unnamed), create}, unnamed},
-		"named namespace poll":          {steps{pollScope("g"), create}, "g"},
-		"claim through an older broker": {steps{create, claim}, unnamed},
-		"poll through an older broker":  {steps{create, savePollTime}, unnamed},
-		"deleted default group":         {steps{create, pollScope(unnamed), claim, remove(unnamed), savePollTime}, ""},
-		"poll after a deletion":         {steps{create, poll, remove(unnamed), pollScope(unnamed)}, unnamed},
-		"live Kafka member":             {steps{join, create, unsubscribe, join, week, remove("k")}, "k"},
-		"stopped Kafka group":           {steps{create, join, leave}, "k"},
-		"abandoned Kafka group":         {steps{create, join, leave, week}, ""},
-		"unsubscribed Kafka group":      {steps{create, join, unsubscribe, week}, ""},
-		"deleted Kafka group":           {steps{create, join, leave, remove("k")}, ""},
-		"malformed subscription":        {steps{create, func(w *world) { w.join(subscription("q", "x")[:10]) }}, ""},
+		"no other group":               {steps{create}, ""},
+		"empty poll":                   {steps{create, poll, subscribeLater}, unnamed},
+		"poll before the queue exists": {steps{poll, create}, unnamed},
+		"namespace poll":               {steps{pollScope(unnamed), create}, unnamed},
+		"named namespace poll":         {steps{pollScope("g"), create}, "g"},
+		"claim without a registration": {steps{create, claim}, unnamed},
+		"only a poll time is recorded": {steps{create, savePollTime}, unnamed},
+		"deleted default group":        {steps{create, pollScope(unnamed), claim, remove(unnamed), savePollTime}, ""},
+		"poll after a deletion":        {steps{create, poll, remove(unnamed), pollScope(unnamed)}, unnamed},
+		"live Kafka member":            {steps{join, create, unsubscribe, join, week, remove("k")}, "k"},
+		"stopped Kafka group":          {steps{create, join, leave}, "k"},
+		"abandoned Kafka group":        {steps{create, join, leave, week}, ""},
+		"unsubscribed Kafka group":     {steps{create, join, unsubscribe, week}, ""},
+		"deleted Kafka group":          {steps{create, join, leave, remove("k")}, ""},
+		"malformed subscription":       {steps{create, func(w *world) { w.join(subscription("q", "x")[:10]) }}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -113,7 +113,10 @@ func TestReadersWithoutACursor(t *testing.T) {
 			w.check(err)
 			queues, err := w.Queues(ctx, w.tenant, store.ResourceFilter{})
 			w.check(err)
-			partitions, _, err := w.Partitions(ctx, w.tenant, store.ResourceFilter{})
+			var partitions []store.PartitionSummary
+			_, err = w.EachPartitionSummary(ctx, w.tenant, store.ResourceFilter{}, func(p *store.PartitionSummary) {
+				partitions = append(partitions, *p)
+			})
 			w.check(err)
 			preview, err := w.PreviewRetention(ctx, q, wire.QueueOptions{MaxWaitTimeSeconds: 60})
 			w.check(err)
@@ -125,9 +128,9 @@ func TestReadersWithoutACursor(t *testing.T) {
 			}
 			var want int64
 			if c.reader != "" {
-				depth, err := w.QueueDepth(ctx, q, c.reader)
+				want, got["depth"] = 3, 0
+				_, err := w.EachDepth(ctx, q, c.reader, func(d store.PartitionDepth) { got["depth"] += d.Pending })
 				w.check(err)
-				want, got["depth"] = 3, depth.Partitions[0].Pending
 			}
 			w.turn()
 			got["retained"] = w.number("SELECT last_offset + 1 - log_start FROM queen.log_partitions WHERE id = $1", p.ID)

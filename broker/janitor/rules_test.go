@@ -187,9 +187,8 @@ func TestEmptiedPartitionIsSealed(t *testing.T) {
 	if n := w.number("SELECT committed FROM queen.log_consumers WHERE partition_id = $1", p.ID); n != 4 {
 		t.Errorf("the cursor is at %d, want the end", n)
 	}
-	if pending, err := w.Pending(t.Context(), p.QueueID, "g", 0); err != nil || len(pending) != 0 {
-		t.Errorf("pending: %+v %v", pending, err)
-	}
+	q := &store.Queue{ID: p.QueueID, Tenant: w.tenant}
+	w.check(w.EachPending(t.Context(), q, "g", 0, func(pending *store.Pending) { t.Errorf("pending: %+v", pending) }))
 	w.push(p, 0, 2)
 	if r, err = w.ClaimBundle(t.Context(), []store.Claim{c}); err != nil || r[0][0].After != 4 || r[0][0].Through != 6 {
 		t.Errorf("after the next push: %+v %v", r, err)

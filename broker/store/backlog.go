@@ -92,7 +92,7 @@ func (s *Store) BacklogsDue(ctx context.Context) (tenants []uuid.UUID, err error
 }
 
 // RecentBacklogsDue is BacklogsDue for the tenants that had traffic, moved a cursor or reached their periodic sample in the last
-// two minutes. It reads nothing about the others. It is for the broker's own use.
+// two minutes. It reads nothing about the others.
 func (s *Store) RecentBacklogsDue(ctx context.Context) (tenants []uuid.UUID, err error) {
 	return s.findBacklogs(ctx, recentBacklogsDue)
 }

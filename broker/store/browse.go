@@ -118,12 +118,6 @@ WHERE g.end_offset >= w.low ORDER BY w.n, g.base_offset DESC`)
 FROM unnest(queen.owned_partitions($3, $1), $2::bigint[]) WITH ORDINALITY AS w (id, base, n)
 JOIN queen.log_segments g ON g.partition_id = w.id AND g.base_offset = w.base`)
 
-	// Index: log_dlq_offset.
-	deadOffsets = statement(`SELECT DISTINCT ON (w.n, d.offset_) w.n, d.offset_, d.error, d.retry_count
-FROM unnest($2::bigint[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS w (id, low, high, n)
-JOIN queen.log_dlq d ON d.partition_id = w.id AND d.offset_ BETWEEN w.low AND w.high AND d.tenant_id = $1
-ORDER BY w.n, d.offset_, d.failed_at DESC`)
-
 	// The first live message with a hash. A match across two hashes is as good as impossible, and looked at closely.
 	// Index: log_txns_pkey from the row that covers the start of the log.
 	messageByHash = statement(`SELECT f.at, g.base_offset, g.end_offset, g.created_at, g.blob
@@ -216,14 +210,14 @@ type SegmentHead struct {
 }
 
 // SegmentHeads returns, for each range, the heads of its segments, the newest first. One read, no lock.
-func (s *Store) SegmentHeads(ctx context.Context, ranges []OffsetRange) ([][]SegmentHead, error) {
+func (s *Store) SegmentHeads(ctx context.Context, tenant uuid.UUID, ranges []OffsetRange) ([][]SegmentHead, error) {
 	ids, lows, highs := splitRanges(ranges)
 	most := make([]int64, len(ranges))
 	for i := range ranges {
 		most[i] = ranges[i].Most
 	}
 	out := make([][]SegmentHead, len(ranges))
-	err := s.query(ctx, "browse segments", segmentHeads, []any{ids, lows, highs, most, contextOwner(ctx)}, func(rows pgx.Rows) error {
+	err := s.query(ctx, "browse segments", segmentHeads, []any{ids, lows, highs, most, tenant}, func(rows pgx.Rows) error {
 		var n int64
 		var h SegmentHead
 		err := rows.Scan(&n, &h.Base, &h.End, &h.CreatedAt, &h.RawBytes)
@@ -246,14 +240,14 @@ func splitRanges(ranges []OffsetRange) (ids, lows, highs []int64) {
 type SegmentAddress struct{ Partition, Base int64 }
 
 // Segments returns the segments at the addresses, in their order; one that retention has removed has no blob.
-func (s *Store) Segments(ctx context.Context, known Life, at []SegmentAddress) ([]StoredSegment, error) {
+func (s *Store) Segments(ctx context.Context, tenant uuid.UUID, known Life, at []SegmentAddress) ([]StoredSegment, error) {
 	ids, bases := make([]int64, len(at)), make([]int64, len(at))
 	out := make([]StoredSegment, len(at))
 	for i, a := range at {
 		ids[i], bases[i] = a.Partition, a.Base
 		out[i].Base = a.Base
 	}
-	life, err := s.queryIn(ctx, known, "read segments", segmentBlobs, []any{ids, bases, contextOwner(ctx)}, func(rows pgx.Rows) error {
+	life, err := s.queryIn(ctx, known, "read segments", segmentBlobs, []any{ids, bases, tenant}, func(rows pgx.Rows) error {
 		var n int64
 		var g StoredSegment
 		err := rows.Scan(&n, &g.End, &g.CreatedAt, &g.Blob)
@@ -266,61 +260,6 @@ func (s *Store) Segments(ctx context.Context, known Life, at []SegmentAddress) (
 	for i := range out {
 		out[i].Life = life
 	}
-	return out, err
-}
-
-// DeadOffset is an offset that some group has given up on, with what its newest letter says.
-type DeadOffset struct {
-	Offset     int64
-	Error      string
-	RetryCount int
-}
-
-// DeadOffsets returns, for each range, the offsets with a dead letter. One read, no lock.
-func (s *Store) DeadOffsets(ctx context.Context, tenant uuid.UUID, ranges []OffsetRange) ([][]DeadOffset, error) {
-	ids, lows, highs := splitRanges(ranges)
-	out := make([][]DeadOffset, len(ranges))
-	err := s.query(ctx, "browse dead letters", deadOffsets, []any{tenant, ids, lows, highs}, func(rows pgx.Rows) error {
-		var n int64
-		var d DeadOffset
-		err := rows.Scan(&n, &d.Offset, &d.Error, &d.RetryCount)
-		if err == nil {
-			out[n-1] = append(out[n-1], d)
-		}
-		return err
-	})
-	return out, err
-}
-
-// UnfinishedSpan is a run of messages of an unordered queue that a group has received and not finished.
-type UnfinishedSpan struct {
-	Group       string
-	First, Last int64
-	LeasedUntil *time.Time // nil without a live lease
-	Cancelled   bool       // instead, it is a job that was cancelled before the group reached it
-}
-
-// Indexes: log_consumers_pkey, log_spans_pkey, cancelled_jobs_pkey.
-var spansInRanges = statement(`SELECT w.n, k.consumer_group, r.first_offset, r.last_offset, r.leased_until, r.state = 'cancelled'
-FROM unnest(queen.owned_partitions($4, $1), $2::bigint[], $3::bigint[]) WITH ORDINALITY AS w (id, low, high, n), queen.partition_row(w.id) p,
-     queen.log_consumers k, queen.cursor_summary(k, p) s, queen.job_ranges(k, 0, p.last_offset) r
-WHERE k.partition_id = w.id AND s.unordered AND r.first_offset <= w.high AND r.last_offset >= w.low
-  AND (r.state = 'cancelled') = (r.first_offset > queen.last_delivered(k))
-ORDER BY 1, 2, 4`)
-
-// Spans returns, for each range, the spans that reach into it, by group and offset. One read, no lock.
-func (s *Store) Spans(ctx context.Context, ranges []OffsetRange) ([][]UnfinishedSpan, error) {
-	ids, lows, highs := splitRanges(ranges)
-	out := make([][]UnfinishedSpan, len(ranges))
-	err := s.query(ctx, "browse spans", spansInRanges, []any{ids, lows, highs, contextOwner(ctx)}, func(rows pgx.Rows) error {
-		var n int64
-		var u UnfinishedSpan
-		err := rows.Scan(&n, &u.Group, &u.First, &u.Last, &u.LeasedUntil, &u.Cancelled)
-		if err == nil {
-			out[n-1] = append(out[n-1], u)
-		}
-		return err
-	})
 	return out, err
 }
 
@@ -339,7 +278,8 @@ type StoredMessage struct {
 func (s *Store) Message(ctx context.Context, l *BrowseLane, transactionID string) (*StoredMessage, error) {
 	hash := segment.HashID(transactionID)
 	var m *StoredMessage
-	_, err := s.queryIn(ctx, l.Life, "find message", messageByHash, []any{l.ID, l.LogStart, hash[:], optionalUUID(l.Queue.Tenant)}, func(rows pgx.Rows) error {
+	args := []any{l.ID, l.LogStart, hash[:], l.Queue.Tenant}
+	_, err := s.queryIn(ctx, l.Life, "find message", messageByHash, args, func(rows pgx.Rows) error {
 		found := StoredMessage{PartitionID: l.ID, PartitionUID: l.UID}
 		var end int64
 		var blob []byte

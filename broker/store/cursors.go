@@ -12,6 +12,7 @@ import (
 var (
 	deleteGroup     = statement(`SELECT cursors, registrations, queues FROM queen.delete_group($1, $2, $3, $4)`)
 	setSubscription = statement(`SELECT queen.set_subscription($1, $2, $3)`)
+	seekGroup       = statement(`SELECT existing, moved FROM queen.seek_group_within($1, $2, $3, $4, $5, $6)`)
 	clearQueue      = statement(`SELECT existed, partitions, messages, delayed FROM queen.empty_queue($1, $2, $3)`)
 )
 
@@ -19,9 +20,22 @@ var (
 // that nothing of that name exists. A time means the first segment stamped at or after it.
 //
 // Leases on the cursors end: their acknowledgements are refused from then on. Counts of retries and attempts begin
-// anew, and missing cursors are made. All in one commit, which other brokers hear of through Changes.
-func (s *Store) Seek(ctx context.Context, tenant uuid.UUID, group, queue, partition string, to wire.Seek) (moved int64, err error) {
-	return s.SeekWithin(ctx, tenant, group, queue, partition, to, nil)
+// anew, and missing cursors are made. All in one commit, which other brokers hear of through NewChanges.
+//
+// maxGroups limits the tenant's consumer groups; nil is no limit. Errors: wire.QuotaExceeded if the seek would create one more.
+func (s *Store) Seek(
+	ctx context.Context, tenant uuid.UUID, group, queue, partition string, to wire.Seek, maxGroups *int64,
+) (moved int64, err error) {
+	from := &to.At
+	if to.ToEnd {
+		from = nil
+	}
+	var existing *int64
+	err = s.commit(ctx, "seek", seekGroup, []any{maxGroups, tenant, group, queue, orNull(partition), from}, []any{&existing, &moved})
+	if err == nil && existing != nil {
+		return 0, tooManyGroups(*maxGroups, *existing)
+	}
+	return moved, err
 }
 
 // DeletedGroup is what DeleteGroup removed.

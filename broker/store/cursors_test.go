@@ -15,7 +15,7 @@ var toEnd = wire.Seek{ToEnd: true}
 
 func (w *world) seek(group, partition string, to wire.Seek) int64 {
 	w.t.Helper()
-	n, err := w.store.Seek(w.ctx, w.tenant, group, w.queue, partition, to)
+	n, err := w.store.Seek(w.ctx, w.tenant, group, w.queue, partition, to, nil)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func (w *world) seek(group, partition string, to wire.Seek) int64 {
 
 func (w *world) moves() []CursorMove {
 	w.t.Helper()
-	_, now, err := w.store.Changes(w.ctx, time.Second)
+	_, now, err := allChanges(w.ctx, w.store, time.Second)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -100,9 +100,9 @@ func TestSeekEndsLeasesAndCounts(t *testing.T) {
 		}
 	}
 	for name, f := range map[string]func() (int64, error){
-		"no such queue":     func() (int64, error) { return w.store.Seek(w.ctx, w.tenant, "g", "nowhere", "", toEnd) },
-		"no such partition": func() (int64, error) { return w.store.Seek(w.ctx, w.tenant, "g", w.queue, "z", toEnd) },
-		"another tenant":    func() (int64, error) { return w.store.Seek(w.ctx, uuid.New(), "g", w.queue, "", toEnd) },
+		"no such queue":     func() (int64, error) { return w.store.Seek(w.ctx, w.tenant, "g", "nowhere", "", toEnd, nil) },
+		"no such partition": func() (int64, error) { return w.store.Seek(w.ctx, w.tenant, "g", w.queue, "z", toEnd, nil) },
+		"another tenant":    func() (int64, error) { return w.store.Seek(w.ctx, uuid.New(), "g", w.queue, "", toEnd, nil) },
 	} {
 		before := len(w.moves())
 		if n, err := f(); n != 0 || err != nil || len(w.moves()) != before {
@@ -168,7 +168,7 @@ func TestEveryMoveIsMarkedForTheFeed(t *testing.T) {
 	if got := w.moves(); len(got) != 0 {
 		t.Errorf("moves of five minutes ago: %+v", got)
 	}
-	if _, now, err := w.store.Changes(w.ctx, 10*time.Minute); err != nil || len(now.Moves) != 5 {
+	if _, now, err := allChanges(w.ctx, w.store, 10*time.Minute); err != nil || len(now.Moves) != 5 {
 		t.Errorf("a wider window: %+v, %v", now.Moves, err)
 	}
 }
@@ -346,7 +346,7 @@ func TestSeekAgainstPopAndAck(t *testing.T) {
 	}
 	moved := make(chan error, 1)
 	go func() {
-		_, err := w.store.Seek(w.ctx, w.tenant, wire.QueueModeGroup, w.queue, "other order", wire.Seek{At: w.now().Add(-time.Hour)})
+		_, err := w.store.Seek(w.ctx, w.tenant, wire.QueueModeGroup, w.queue, "other order", wire.Seek{At: w.now().Add(-time.Hour)}, nil)
 		moved <- err
 	}()
 	w.waiting(1)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/internal/dedup"
@@ -61,34 +62,46 @@ LEFT JOIN LATERAL (
       SELECT c.base_offset FROM queen.log_txns c
       WHERE c.partition_id = $1 AND c.base_offset <= w.first ORDER BY c.base_offset DESC LIMIT 1), 0)
   ORDER BY t.base_offset)) t ON true
-WHERE p.id = $1 AND queen.owns_queue(($4::uuid[])[1], p.queue_id)`, false)
+WHERE p.id = $1 AND queen.owns_queue($4::uuid, p.queue_id)`, false)
 
-var searchIndex = hotStatement("search dedup index", `SELECT * FROM queen.search_dedup_index(($4::uuid[])[1], $1, $3, $2::bigint + 1, $5, $6)`, false)
+var searchIndex = hotStatement("search dedup index",
+	`SELECT * FROM queen.search_dedup_index($4::uuid, $1, $3, $2::bigint + 1, $5, $6)`, false)
 
-// Sidecar reads the hashes of a partition within window and with end offset above after (-1: all), oldest first,
-// without a lock. It returns the partition's last offset as of the same snapshot: every row up to it that the window
-// holds was given to each. A push may then offer it as Verified, since rows are immutable and only purged.
+// SidecarRead selects the hashes of a partition.
+type SidecarRead struct {
+	Tenant    uuid.UUID
+	Partition int64
+	Window    time.Duration
+	After     int64       // only rows with a higher end offset; -1: all
+	Page      *dedup.Page // nil: the whole window
+}
+
+// Sidecar reads hashes, oldest first, without a lock. It returns the partition's last offset as of the same snapshot: every row up
+// to it that the window holds was given to each. A push may then offer it as Verified, since rows are immutable and only purged.
 // A partition that does not exist has no rows and ends at -1. The read obeys ctx; on an error what each saw is a
-// prefix and vouches for nothing. The broker's own calls may be limited to a page, by a value in ctx.
-func (s *Store) Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(SidecarRow)) (upTo Watermark, err error) {
+// prefix and vouches for nothing.
+func (s *Store) Sidecar(ctx context.Context, r SidecarRead, each func(SidecarRow)) (upTo Watermark, err error) {
 	upTo.Offset = -1
 	conn, err := s.acquire(ctx, sidecar.op)
 	if err != nil {
 		return upTo, err
 	}
 	defer conn.Release()
-	page := dedup.PageOf(ctx)
+	page, window := r.Page, r.Window
+	if page == nil {
+		page = &dedup.Page{Offsets: 1 << 60}
+	}
 	if !page.ExactWindow {
 		window += skewSlack
 	}
 	c := newCall()
 	defer c.release()
-	c.int8(partition)
-	c.int8(after)
+	c.int8(r.Partition)
+	c.int8(r.After)
 	c.int8(window.Microseconds())
-	c.contextOwner(ctx)
+	c.uuid(r.Tenant)
 	if page.Lookup != nil {
-		return Watermark{after, pg.LifeOf(conn.Conn())}, lookUp(ctx, conn.Conn(), c, page.Lookup)
+		return Watermark{r.After, pg.LifeOf(conn.Conn())}, lookUp(ctx, conn.Conn(), c, page.Lookup)
 	}
 	c.int8(page.Offsets)
 	c.int8(page.SkipOrdered.Microseconds())

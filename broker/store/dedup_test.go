@@ -138,7 +138,8 @@ func TestSidecarThenPushIsExact(t *testing.T) {
 	}
 	var got []byte
 	next := int64(0)
-	upTo, err := w.Sidecar(t.Context(), p.ID, time.Hour, -1, func(r SidecarRow) {
+	read := SidecarRead{Tenant: w.tenant, Partition: p.ID, Window: time.Hour, After: -1}
+	upTo, err := w.Sidecar(t.Context(), read, func(r SidecarRow) {
 		if r.Base != next || len(r.Hashes) != 16*int(r.End-r.Base+1) || r.CreatedAt.IsZero() {
 			t.Errorf("row %d…%d with %d bytes, want base %d", r.Base, r.End, len(r.Hashes), next)
 		}
@@ -186,13 +187,14 @@ func TestSidecarBounds(t *testing.T) {
 		"a window of nothing has 5 s slack": {p.ID, 0, -1, []int64{4, 6}, 7},
 	} {
 		var bases []int64
-		upTo, err := w.Sidecar(t.Context(), c.partition, c.window, c.after, func(r SidecarRow) { bases = append(bases, r.Base) })
+		read := SidecarRead{Tenant: w.tenant, Partition: c.partition, Window: c.window, After: c.after}
+		upTo, err := w.Sidecar(t.Context(), read, func(r SidecarRow) { bases = append(bases, r.Base) })
 		if err != nil || upTo != (Watermark{c.upTo, 1}) || !slices.Equal(bases, c.bases) {
 			t.Errorf("%s: got %v up to %v, %v; want %v up to %d", rule, bases, upTo, err, c.bases, c.upTo)
 		}
 	}
-	empty := w.partition("q", "empty")
-	if upTo, err := w.Sidecar(t.Context(), empty.ID, time.Hour, -1, func(SidecarRow) { t.Error("a row of nothing") }); upTo.Offset != -1 || err != nil {
+	empty := SidecarRead{Tenant: w.tenant, Partition: w.partition("q", "empty").ID, Window: time.Hour, After: -1}
+	if upTo, err := w.Sidecar(t.Context(), empty, func(SidecarRow) { t.Error("a row of nothing") }); upTo.Offset != -1 || err != nil {
 		t.Errorf("an empty partition: got %v, %v", upTo, err)
 	}
 }
@@ -215,7 +217,8 @@ func TestAPageStartsAtTheWindowsFirstRow(t *testing.T) {
 			}
 			var bases []int64
 			page := &dedup.Page{Offsets: 3, ExactWindow: exact}
-			upTo, err := w.Sidecar(dedup.WithPage(t.Context(), page), p.ID, window, -1, func(r SidecarRow) { bases = append(bases, r.Base) })
+			read := SidecarRead{Tenant: w.tenant, Partition: p.ID, Window: window, After: -1, Page: page}
+			upTo, err := w.Sidecar(t.Context(), read, func(r SidecarRow) { bases = append(bases, r.Base) })
 			if err != nil || !slices.Equal(bases, []int64{first}) || upTo.Offset != first+2 || page.Remaining != 3*rows-3-first {
 				t.Errorf("window %v, exact %t: got %v up to %v with %d left, %v; want the row at %d", window, exact, bases, upTo, page.Remaining, err, first)
 			}

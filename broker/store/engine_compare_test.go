@@ -113,7 +113,7 @@ func (e *engine) compareStatistics() {
 	leases.Consumed = consumed
 
 	if e.m.exists {
-		parts, err := e.store.QueuePartitions(e.ctx, &Queue{ID: e.id})
+		parts, err := allPartitions(e.ctx, e.store, &Queue{ID: e.id, Tenant: e.tenant})
 		e.must(err)
 		got := []string{}
 		for _, p := range parts {
@@ -130,7 +130,7 @@ func (e *engine) compareStatistics() {
 		e.check("the queue", []any{q.Partitions, q.Counts, q.RetainedBytes, q.Segments}, []any{int64(len(e.m.lanes)), all, bytes, segments})
 
 		for _, group := range modelGroups {
-			d, err := e.store.QueueDepth(e.ctx, &q.Queue, group)
+			d, err := depthOf(e.ctx, e.store, &q.Queue, group)
 			e.must(err)
 			var got, want []string
 			for _, p := range d.Partitions {

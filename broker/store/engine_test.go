@@ -342,9 +342,9 @@ func (e *engine) extend() {
 			}
 		}
 	}
-	n, _, err := e.store.Extend(e.ctx, e.tenant, worker.String(), 7200)
+	renewed, err := extendLease(e.ctx, e.store, e.tenant, worker, 7200)
 	e.must(err)
-	e.check("extend", n, want)
+	e.check("extend", len(renewed), want)
 }
 
 func (e *engine) seek() {
@@ -368,7 +368,7 @@ func (e *engine) seek() {
 			e.scan("SELECT created_at FROM queen.log_segments WHERE partition_id = $1 AND base_offset = $2", []any{l.id, at.base}, &to.At)
 		}
 	}
-	n, err := e.store.Seek(e.ctx, e.tenant, group, engineQueue, partition, to)
+	n, err := e.store.Seek(e.ctx, e.tenant, group, engineQueue, partition, to, nil)
 	e.must(err)
 	e.check("seek", int(n), len(lanes))
 	for _, l := range lanes {

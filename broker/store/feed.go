@@ -36,7 +36,7 @@ FROM queen.queues q LEFT JOIN LATERAL (
 WHERE q.tenant_id = $1 AND q.name >= $2 AND ($4 OR q.name > $2 OR p.name IS NOT NULL)
 ORDER BY q.name, p.name LIMIT $5`)
 
-// Changes returns the partitions written within the last window, and what brokers share: the configuration version,
+// NewChanges returns the partitions written within the last window, and what brokers share: the configuration version,
 // which grows when a queue or a fence changes or a partition is deleted, the operator's switches, and the cursors
 // moved within the window, or within a minute if that is longer. It is the one query by which a broker learns what others
 // did: every ring of it is fed at once.
@@ -45,12 +45,8 @@ ORDER BY q.name, p.name LIMIT $5`)
 // longest push, so ask for 3 s every second and for 60 s every 20 s. Repeats are normal; LastOffset tells them. A window
 // beyond the log (a quarter of an hour), or one with a gap in it (the first minutes after an upgrade), is answered by a look
 // at every partition.
-func (s *Store) Changes(ctx context.Context, window time.Duration) (written []Change, now Shared, err error) {
-	return s.NewChanges(ctx, window, func(int64, int64) bool { return false })
-}
-
-// NewChanges is Changes without the partitions whose last offset is known, which are nearly all of a long window. known must
-// not block.
+//
+// It leaves out the partitions whose last offset is known, which are nearly all of a long window. known must not block.
 func (s *Store) NewChanges(ctx context.Context, window time.Duration, known func(partition, last int64) bool) (written []Change, now Shared, err error) {
 	const op = "change feed"
 	conn, err := s.acquire(ctx, op)

@@ -31,7 +31,7 @@ func needsHeartbeat(ctx context.Context) context.Context {
 }
 
 // UseHeartbeat makes leases outlast outages of the cell, from now until run returns. run writes heartbeats until its context
-// ends. It is for the broker's own use.
+// ends.
 func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) error) {
 	s.heartbeat.Store(h)
 	h.Contact.HeardGateway(time.Now())

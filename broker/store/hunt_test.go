@@ -25,20 +25,20 @@ import (
 // readers are the methods of Store that take no lock anybody could wait for. Every other one is a writer and must be
 // among those of the hunt.
 var readers = strings.Fields(`
-	Blobs Brokers BrowseLanes CellCounts CellHistory CellTotals Changed Changes CountLetters DeadLetterCounts DeadLetters
-	DeadOffsets FetchRanges GroupLanes Groups LaggingLanes Lane Leases Letter LetterAt LetterSignatures Letters LettersByID
+	Blobs Brokers BrowseLanes CellCounts CellHistory CellTotals Changed CountLetters DeadLetterCounts DeadLetters
+	FetchRanges Groups Lane Leases Letter LetterAt LetterSignatures Letters LettersByID
 	EphemeralQueues Fences Inventory
-	EachJobRange Jobs MessageStates QueueGroups RemovedReplays
+	EachJobRange Jobs QueueGroups RemovedReplays
 	FindLeases SearchLeases
 	PreviewRetention PurgeDelays QueueStorage IdlePartitions UnorderedObstacle
 	FindKafkaOffsets KafkaCommits KafkaGroup KafkaGroups KafkaTopics
 	KVNamespaces TenantsWithExpiredKV
-	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
+	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth
 	IdlePolls RecentBacklogsDue
 	KVBytes UnbilledRedrives
 	BacklogHistory BacklogsDue BlockedPartitions Deliveries LetterAtOffset MessageAt SearchSegments SearchSize SegmentAt TimerQueues
-	Spans EachDepth EachPartition EachPending EachPendingIn GroupPage LaggingPage NewChanges
-	PendingOf Pool Postgres ProcessHistory QueueActivity QueueDepth QueueHistory QueuePartitions Queues Redrive RedrivePage Redrives
+	EachDepth EachPartition EachPending EachPendingIn NewChanges
+	PendingOf Pool Postgres ProcessHistory QueueHistory Queues Redrive RedrivePage Redrives
 	RetentionFirm RetentionHistory RetentionSoft SafeTime ScopeQueues SegmentHeads Segments Sidecar SidecarDue State
 	Switches Tasks TenantHistory TraceNames TracesByName TracesOfMessage Usage Workload`)
 
@@ -285,7 +285,7 @@ var writers = map[string]func(h *hunter) error{
 	"SaveIdlePolls": func(h *hunter) error {
 		expired := time.Now().Add(-48 * time.Hour)
 		polls := []idlepoll.Poll{{Tenant: uuid.UUID{15: byte(h.IntN(3))}}, {Tenant: uuid.UUID{15: byte(h.IntN(3))}, Group: 1}}
-		return only(h.db.SaveIdlePolls(h.ctx, uuid.UUID{byte(h.IntN(3))}, expired, polls))
+		return h.db.SaveIdlePolls(h.ctx, uuid.UUID{byte(h.IntN(3))}, expired, polls)
 	},
 	"SampleBacklog": func(h *hunter) error { return h.db.SampleBacklog(h.ctx, h.tenant) },
 	"DeleteGroup": func(h *hunter) error {
@@ -305,34 +305,15 @@ var writers = map[string]func(h *hunter) error{
 		}
 		return err
 	},
-	"DeletePartitions": func(h *hunter) error {
-		var ids []int64
-		for _, p := range h.partitions() {
-			ids = append(ids, p.ID)
-		}
-		return only(h.db.DeletePartitions(h.ctx, h.tenant, ids[:len(ids)/2]))
-	},
 	"DeleteQueue": func(h *hunter) error {
-		if h.IntN(4) > 0 {
-			return nil
+		if h.IntN(4) > 0 { // mostly only some partitions
+			var ids []int64
+			for _, p := range h.partitions() {
+				ids = append(ids, p.ID)
+			}
+			return only(deletePartitions(h.ctx, h.db, h.tenant, ids[:len(ids)/2]))
 		}
 		_, _, err := h.db.DeleteQueue(h.ctx, h.tenant, "sales.q")
-		return err
-	},
-	"Extend": func(h *hunter) error {
-		_, leases, err := h.batches()
-		for _, l := range leases {
-			_, _, e := h.db.Extend(h.ctx, h.tenant, l, 1)
-			err = errors.Join(err, e)
-		}
-		return err
-	},
-	"ExtendKnown": func(h *hunter) error {
-		var ids []int64
-		for _, p := range h.partitions() {
-			ids = append(ids, p.ID)
-		}
-		_, _, err := h.db.ExtendKnown(h.ctx, h.tenant, uuid.NewString(), 1, ids)
 		return err
 	},
 	"RenewLeases": func(h *hunter) error {
@@ -350,7 +331,7 @@ var writers = map[string]func(h *hunter) error{
 		cs := h.claims()
 		got, err := h.db.ClaimBundle(h.ctx, cs)
 		for i := range got {
-			err = errors.Join(err, h.db.ShortenLease(h.ctx, got[i][0].PartitionID, cs[i].Group, cs[i].Worker, got[i][0].After+1))
+			err = errors.Join(err, h.db.ShortenLease(h.ctx, h.tenant, got[i][0].PartitionID, cs[i].Group, cs[i].Worker, got[i][0].After+1))
 		}
 		return err
 	},
@@ -433,15 +414,13 @@ var writers = map[string]func(h *hunter) error{
 		if h.IntN(2) == 0 {
 			partition = h.name()
 		}
-		return only(h.db.Seek(h.ctx, h.tenant, h.group(), "sales.q", partition, to))
+		maxGroups := []*int64{nil, new(int64(100))}[h.IntN(2)]
+		return only(h.db.Seek(h.ctx, h.tenant, h.group(), "sales.q", partition, to, maxGroups))
 	},
 	"SetState":  func(h *hunter) error { return h.db.SetState(h.ctx, "hunt", 1) },
 	"SetSwitch": func(h *hunter) error { return h.db.SetSwitch(h.ctx, StateMaintenance, false) },
 	"SetSubscription": func(h *hunter) error {
 		return only(h.db.SetSubscription(h.ctx, h.tenant, h.group(), time.Now()))
-	},
-	"SeekWithin": func(h *hunter) error {
-		return only(h.db.SeekWithin(h.ctx, h.tenant, h.group(), "sales.q", "", wire.Seek{ToEnd: true}, new(int64(100))))
 	},
 	"ConfirmRedrive": func(h *hunter) error {
 		return h.redrive(func(r *Redrive) error {

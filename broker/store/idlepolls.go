@@ -26,7 +26,7 @@ var (
         SELECT x.ctid FROM queen.idle_polls x
         WHERE CASE WHEN x.broker_id = $1 THEN x.shard NOT IN (SELECT shard FROM written) ELSE x.written_at < now() - interval '1 day' END
         FOR UPDATE SKIP LOCKED))
-) SELECT EXISTS (SELECT FROM queen.brokers b WHERE NOT b.reads_idle_polls AND b.seen_at > now() - interval '1 hour')`)
+) SELECT count(*) FROM written`)
 
 	// No lock. Index: idle_polls_pkey.
 	idlePolls = statement(`SELECT g.grp, max(coalesce(g.ended, p.written_at))
@@ -34,19 +34,16 @@ FROM queen.idle_polls p CROSS JOIN LATERAL unnest(p.groups, p.polled_at) AS g (g
 WHERE p.shard = $1 GROUP BY g.grp`)
 )
 
-// SaveIdlePolls replaces a broker's list of idle groups, as of now, in one commit. It reports whether a broker that cannot read
-// such lists has served requests within the last hour. It is for the broker's own use.
-func (s *Store) SaveIdlePolls(ctx context.Context, broker uuid.UUID, now time.Time, all []idlepoll.Poll) (olderBroker bool, err error) {
+// SaveIdlePolls replaces a broker's list of idle groups, as of now, in one commit.
+func (s *Store) SaveIdlePolls(ctx context.Context, broker uuid.UUID, now time.Time, all []idlepoll.Poll) error {
 	shards, groups, ended := make([]int16, len(all)), make([]int64, len(all)), make([]*time.Time, len(all))
 	for i, p := range all {
 		shards[i], groups[i], ended[i] = idlePollShard(p.Tenant), p.Group, optional(p.Ended)
 	}
-	err = s.commit(ctx, "save idle polls", saveIdlePolls, []any{broker, now, shards, groups, ended}, []any{&olderBroker})
-	return olderBroker, err
+	return s.commit(ctx, "save idle polls", saveIdlePolls, []any{broker, now, shards, groups, ended}, []any{nil})
 }
 
 // IdlePolls returns the last poll at any broker of the tenant's idle groups, by hash. It may include other tenants' groups.
-// It is for the broker's own use.
 func (s *Store) IdlePolls(ctx context.Context, tenant uuid.UUID) (map[int64]time.Time, error) {
 	polls := map[int64]time.Time{}
 	err := s.query(ctx, "read idle polls", idlePolls, []any{idlePollShard(tenant)}, func(rows pgx.Rows) error {

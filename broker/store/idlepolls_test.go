@@ -10,13 +10,11 @@ import (
 	"github.com/queengate/queengate/broker/internal/idlepoll"
 )
 
-func (w *world) saveIdlePolls(broker uuid.UUID, at time.Time, polls ...idlepoll.Poll) (olderBroker bool) {
+func (w *world) saveIdlePolls(broker uuid.UUID, at time.Time, polls ...idlepoll.Poll) {
 	w.t.Helper()
-	olderBroker, err := w.store.SaveIdlePolls(w.ctx, broker, at, polls)
-	if err != nil {
+	if err := w.store.SaveIdlePolls(w.ctx, broker, at, polls); err != nil {
 		w.t.Fatal(err)
 	}
-	return olderBroker
 }
 
 func TestIdlePollsOfSeveralBrokers(t *testing.T) {
@@ -39,23 +37,6 @@ func TestIdlePollsOfSeveralBrokers(t *testing.T) {
 	want(map[int64]time.Time{1: now})
 	w.saveIdlePolls(b, now)
 	want(map[int64]time.Time{1: earlier})
-}
-
-func TestIdlePollsReportAnOlderBroker(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	id, now := uuid.New(), w.now()
-	if err := w.store.WriteMinute(w.ctx, Broker{ID: id, Started: now}, &Minute{Bucket: now}); err != nil || w.saveIdlePolls(id, now) {
-		t.Errorf("a current broker counts as older; error: %v", err)
-	}
-	w.exec("INSERT INTO queen.brokers VALUES (gen_random_uuid(), 'old', 1, now(), now(), true)")
-	if !w.saveIdlePolls(id, now) {
-		t.Error("the older broker was not noticed")
-	}
-	w.exec("UPDATE queen.brokers SET seen_at = now() - interval '61 minutes'")
-	if w.saveIdlePolls(id, now) {
-		t.Error("the older broker still counts an hour after it stopped")
-	}
 }
 
 func (w *world) buffersRead(sql string) float64 {

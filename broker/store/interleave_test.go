@@ -127,7 +127,7 @@ func expires(s *Store, sc *scene) verdict {
 
 func seeks(to wire.Seek) op {
 	return func(s *Store, sc *scene) verdict {
-		n, err := s.Seek(sc.ctx, sc.tenant, stageGroup, "q", "", to)
+		n, err := s.Seek(sc.ctx, sc.tenant, stageGroup, "q", "", to, nil)
 		if err != nil {
 			return failed(err)
 		}
@@ -279,11 +279,11 @@ func TestTwoSessionsInEveryOrderOfTheirSteps(t *testing.T) {
 		"extend and expiry, with the next pop": {
 			leased,
 			[]op{func(s *Store, sc *scene) verdict {
-				n, _, err := s.Extend(sc.ctx, sc.tenant, sc.workers[0].String(), int(2*sceneLease/time.Second))
+				renewed, err := extendLease(sc.ctx, s, sc.tenant, sc.workers[0], int32(2*sceneLease/time.Second))
 				if err != nil {
 					return failed(err)
 				}
-				return verdict{fmt.Sprintf("extended %d", n), false}
+				return verdict{fmt.Sprintf("extended %d", len(renewed)), false}
 			}},
 			[]op{expires, pops(1, false)},
 		},

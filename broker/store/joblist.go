@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -53,7 +52,7 @@ func (s *Store) Jobs(ctx context.Context, tenant uuid.UUID, f joblist.Filter, af
 // certain to be among them only if it is the wanted one, which may be "".
 func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]string, error) {
 	names := []string{}
-	_, err := s.queryIn(ctx, q.Life, "list the groups of a queue", queueGroups, []any{q.ID, wanted, optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Life, "list the groups of a queue", queueGroups, []any{q.ID, wanted, q.Tenant}, func(rows pgx.Rows) error {
 		var name string
 		err := rows.Scan(&name)
 		names = append(names, name)
@@ -68,7 +67,7 @@ var (
 	jobWaits         = statement(`SELECT * FROM queen.delivery_waits($1, $2, $3) WHERE queen.owns_queue($4, $1)`)
 )
 
-// DelayedJobs returns a page of pending timers, and whether more follow. It is for the broker's own use.
+// DelayedJobs returns a page of pending timers, and whether more follow.
 func (s *Store) DelayedJobs(ctx context.Context, tenant uuid.UUID, p joblist.DelayedPage) (page []joblist.Delayed, more bool, err error) {
 	args := []any{tenant, optional(p.Queue), optional(p.Partition), p.After.Queue, p.After.DeliverAt, p.After.Arrival, p.After.Key, p.Limit, p.MaxBytes, p.Payloads}
 	err = s.query(ctx, "list delayed jobs", delayedJobs, args, func(rows pgx.Rows) error {
@@ -93,7 +92,8 @@ func (s *Store) JobWaits(ctx context.Context, q *Queue, group, partition string)
 	if !q.Options.Unordered {
 		return nil, nil
 	}
-	_, err = s.queryIn(ctx, q.Life, "find why jobs wait", jobWaits, []any{q.ID, group, optional(partition), optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
+	args := []any{q.ID, group, optional(partition), q.Tenant}
+	_, err = s.queryIn(ctx, q.Life, "find why jobs wait", jobWaits, args, func(rows pgx.Rows) error {
 		var w wire.JobWait
 		err := rows.Scan(&w.Reason, &w.Limit, &w.Partitions, &w.Until)
 		w.Until = inMillis(w.Until)
@@ -123,7 +123,7 @@ FROM unnest(queen.owned_partitions($1, $2), $3::bigint[], $4::bigint[]) WITH ORD
       WHERE r.tenant_id = $1 AND ($5 IS NULL OR $5 = 'replayed') ORDER BY r.offset_, r.seq DESC)) r`)
 
 // EachJobRange calls each for every group's ranges within the windows, in no order. A state other than "" selects only its ranges.
-// A replay's copy has only its partition id, offset and transaction id. each must not block. It is for the broker's own use.
+// A replay's copy has only its partition id, offset and transaction id. each must not block.
 func (s *Store) EachJobRange(ctx context.Context, tenant uuid.UUID, known Life, windows []OffsetRange, state string, each func(window int, r *joblist.Range)) error {
 	ids, lows, highs := splitRanges(windows)
 	_, err := s.queryIn(ctx, known, "read message states", jobRanges, []any{tenant, ids, lows, highs, optional(state)}, func(rows pgx.Rows) error {
@@ -146,22 +146,6 @@ func (s *Store) EachJobRange(ctx context.Context, tenant uuid.UUID, known Life, 
 		return nil
 	})
 	return err
-}
-
-// MessageStates returns the state of the message at each range's Low, in the group that has fared worst. It is zero for a
-// completed message. A replay's copy is as in EachJobRange.
-func (s *Store) MessageStates(ctx context.Context, tenant uuid.UUID, known Life, at []OffsetRange) ([]wire.JobState, error) {
-	windows, ranges, states := slices.Clone(at), make([][]*joblist.Range, len(at)), make([]wire.JobState, len(at))
-	for i := range windows {
-		windows[i].High = windows[i].Low
-	}
-	err := s.EachJobRange(ctx, tenant, known, windows, "", func(i int, r *joblist.Range) { ranges[i] = append(ranges[i], r) })
-	for i := range ranges {
-		if worst := joblist.Worst(ranges[i]); worst.State != wire.JobStateCompleted {
-			states[i] = worst
-		}
-	}
-	return states, err
 }
 
 // Indexes: replays_transaction, replays_message, log_dlq_offset.

@@ -44,13 +44,15 @@ func TestRefusedRequestsExpireNoGroup(t *testing.T) {
 	}
 }
 
-// Like a broker of 0.3.0, this test calls the routines and records no activity in the background.
+// This test calls the routines and records no activity in the background.
 func TestEveryUsePostponesAGroupsExpiry(t *testing.T) {
 	t.Parallel()
 	w, l := abandonedGroup(t)
 	join := func() error { return joinKafkaGroup(w.ctx, w.store, w.tenant, "old", "m", nil) }
 	for name, use := range map[string]func() error{
-		"seek":   func() error { return only(w.store.Seek(w.ctx, w.tenant, "old", w.queue, "", wire.Seek{ToEnd: true})) },
+		"seek": func() error {
+			return only(w.store.Seek(w.ctx, w.tenant, "old", w.queue, "", wire.Seek{ToEnd: true}, nil))
+		},
 		"commit": func() error { return only(w.commitKafka("old", 0, 0, nil, l)) },
 		"shared commit": func() error {
 			return only(w.store.AdvanceKafkaOffsets(w.ctx, []*coordinator.Commit{

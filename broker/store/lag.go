@@ -141,32 +141,6 @@ func (s *Store) Groups(ctx context.Context, tenant uuid.UUID) ([]Group, error) {
 	return all, err
 }
 
-// LaggingLanes returns where groups have something pending for at least that long, the oldest first.
-func (s *Store) LaggingLanes(ctx context.Context, tenant uuid.UUID, least time.Duration) ([]Lane, error) {
-	return s.LaggingPage(ctx, tenant, least, wire.Page{})
-}
-
-// LaggingPage returns a page of LaggingLanes. A limit of 0 means all.
-func (s *Store) LaggingPage(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page) ([]Lane, error) {
-	return s.lanes(ctx, "list lagging groups", laggingLanes, tenant, nil, int64(least/time.Second), limitOf(page), page.Offset)
-}
-
-// GroupLanes returns the partitions of a group by queue and partition; none when there is no such group.
-func (s *Store) GroupLanes(ctx context.Context, tenant uuid.UUID, group string) ([]Lane, error) {
-	return s.GroupPage(ctx, tenant, group, "", wire.Page{})
-}
-
-// GroupPage returns a page of GroupLanes, on one queue or, with "", on all. A limit of 0 means all.
-func (s *Store) GroupPage(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page) ([]Lane, error) {
-	return s.lanes(ctx, "read group", groupLanes, tenant, group, orNull(queue), limitOf(page), page.Offset)
-}
-
-func (s *Store) lanes(ctx context.Context, op, sql string, args ...any) ([]Lane, error) {
-	var all []Lane
-	err := s.eachLane(ctx, op, sql, func(l *Lane) { all = append(all, *l) }, args...)
-	return all, err
-}
-
 var (
 	// An unknown group counts as one that starts with the log. A queue without partitions has one row, for the conflation.
 	// OFFSET 0 keeps the planner from reading the cursors of the whole cell.
@@ -192,24 +166,12 @@ type PartitionDepth struct {
 	Retrying   int64 // pending, delivered before and not leased
 }
 
-// Depth is what a group has to read in a queue.
-type Depth struct {
-	Conflation bool // the group gets only the newest message of a partition
-	Partitions []PartitionDepth
-}
-
-// QueueDepth returns what a group has to read in a queue, by name of the partition. The group "" stands for the slowest reader
-// of each partition. One read, no lock.
-func (s *Store) QueueDepth(ctx context.Context, q *Queue, group string) (d Depth, err error) {
-	d.Conflation, err = s.EachDepth(ctx, q, group, func(p PartitionDepth) { d.Partitions = append(d.Partitions, p) })
-	return d, err
-}
-
-// EachDepth calls each for the partitions that QueueDepth would return, as they arrive. each must not block.
+// EachDepth calls each with what a group has to read in each partition of a queue, by name, and reports whether the group conflates.
+// The group "" stands for the slowest reader of each partition. One read, no lock. each must not block.
 func (s *Store) EachDepth(ctx context.Context, q *Queue, group string, each func(PartitionDepth)) (conflation bool, err error) {
-	sql, args := queueDepth, []any{optionalUUID(q.Tenant), q.ID, q.Name, group}
+	sql, args := queueDepth, []any{q.Tenant, q.ID, q.Name, group}
 	if group == "" {
-		sql, args = slowestDepth, []any{q.ID, optionalUUID(q.Tenant)}
+		sql, args = slowestDepth, []any{q.ID, q.Tenant}
 	}
 	_, err = s.queryIn(ctx, q.Life, "queue depth", sql, args, func(rows pgx.Rows) error {
 		var name *string

@@ -60,7 +60,7 @@ func TestLagOfGroups(t *testing.T) {
 		}
 	}
 
-	lanes, err := w.store.GroupLanes(w.ctx, w.tenant, "g")
+	lanes, err := allGroupLanes(w.ctx, w.store, w.tenant, "g")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestLagOfGroups(t *testing.T) {
 	}
 
 	for least, want := range map[time.Duration]int{0: 2, 20 * time.Minute: 1, 2 * time.Hour: 0} {
-		got, err := w.store.LaggingLanes(w.ctx, w.tenant, least)
+		got, err := allLaggingLanes(w.ctx, w.store, w.tenant, least)
 		if err != nil || len(got) != want {
 			t.Errorf("behind by %v: %d, want %d (%v)", least, len(got), want, err)
 		}
@@ -87,7 +87,7 @@ func TestLagOfGroups(t *testing.T) {
 	}
 	for name, err := range map[string]error{
 		"groups": func() error { g, err := w.store.Groups(w.ctx, uuid.New()); return none(len(g), err) }(),
-		"lanes":  func() error { l, err := w.store.GroupLanes(w.ctx, uuid.New(), "g"); return none(len(l), err) }(),
+		"lanes":  func() error { l, err := allGroupLanes(w.ctx, w.store, uuid.New(), "g"); return none(len(l), err) }(),
 	} {
 		if err != nil {
 			t.Errorf("%s of another tenant: %v", name, err)
@@ -106,13 +106,13 @@ func TestDepth(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
-	depth := func(group string) Depth {
+	depth := func(group string) groupDepth {
 		t.Helper()
 		q, err := w.store.LookupQueue(w.ctx, w.tenant, w.queue)
 		if err != nil {
 			t.Fatal(err)
 		}
-		d, err := w.store.QueueDepth(w.ctx, q, group)
+		d, err := depthOf(w.ctx, w.store, q, group)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,7 +133,7 @@ func TestDepth(t *testing.T) {
 	c := w.claim("new", a)
 	w.pop(c)
 	w.lease(later, 1)
-	for group, want := range map[string]Depth{
+	for group, want := range map[string]groupDepth{
 		"new":               {Conflation: true, Partitions: []PartitionDepth{{"a", 1, 1, 0}, {"later", 2, 0, 0}}},
 		"nobody":            {Partitions: []PartitionDepth{{"a", 4, 0, 0}, {"later", 2, 0, 0}}},
 		wire.QueueModeGroup: {Partitions: []PartitionDepth{{"a", 4, 0, 0}, {"later", 2, 1, 0}}},
@@ -200,7 +200,8 @@ func TestOverviewAndScopes(t *testing.T) {
 		"one":          {ResourceFilter{Queue: "second", Partition: "b"}, []string{"second/b"}, 1},
 		"no namespace": {ResourceFilter{Namespace: "nowhere"}, nil, 0},
 	} {
-		page, all, err := w.store.Partitions(w.ctx, w.tenant, c.f)
+		var page []PartitionSummary
+		all, err := w.store.EachPartitionSummary(w.ctx, w.tenant, c.f, func(p *PartitionSummary) { page = append(page, *p) })
 		var got []string
 		for _, p := range page {
 			got = append(got, p.Queue+"/"+p.Name)

@@ -29,7 +29,7 @@ FROM queen.renew_leases($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
 )
 
 // FindLeases reads leases by index, and never waits for a row lock. Result i answers lookups[i], and is nil if the lease was not
-// live or is another tenant's. It is for the broker's own use.
+// live or is another tenant's.
 func (s *Store) FindLeases(ctx context.Context, lookups []lease.Lookup) ([]*lease.Held, error) {
 	conn, err := s.acquire(needsHeartbeat(ctx), findLeasesCall.op)
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *Store) FindLeases(ctx context.Context, lookups []lease.Lookup) ([]*leas
 	return found, untouched(err)
 }
 
-// SearchLeases reads all cursors of a tenant once, and returns those of each lease on ordered queues. It is for the broker's own use.
+// SearchLeases reads all cursors of a tenant once, and returns those of each lease on ordered queues.
 func (s *Store) SearchLeases(ctx context.Context, tenant uuid.UUID, ids []uuid.UUID) (map[uuid.UUID][]lease.Cursor, error) {
 	found := map[uuid.UUID][]lease.Cursor{}
 	err := s.query(ctx, "search leases", sqlSearchLeases, []any{tenant, ids}, func(rows pgx.Rows) error {
@@ -69,7 +69,7 @@ func (s *Store) SearchLeases(ctx context.Context, tenant uuid.UUID, ids []uuid.U
 }
 
 // RenewLeases extends leases in one commit, with results in input order. It skips locked cursors. With wait, it first waits up to a
-// second for one cursor, chosen at random so that a stuck one cannot starve the others. It is for the broker's own use.
+// second for one cursor, chosen at random so that a stuck one cannot starve the others.
 func (s *Store) RenewLeases(ctx context.Context, renewals []lease.Renewal, wait bool) ([]lease.Result, error) {
 	conn, err := s.acquire(ctx, renewLeasesCall.op)
 	if err != nil {

@@ -99,8 +99,8 @@ func (c *leaseCase) check(want leasePaths) {
 		"lease_pushed_jobs":     {c.leases(true, c.viaLeasePushed), want.pushedJob},
 		"claim_spans":           {c.leases(true, c.viaClaimSpans), want.spans},
 		"claim_spans, in a run": {c.leases(true, c.viaRun), want.spans},
-		"Pending":               {c.readyNow(c.store.Pending(c.ctx, c.world.id, group, c.delay)), ready},
-		"PendingIn":             {c.readyNow(c.store.PendingIn(c.ctx, []int64{c.world.id}, group)), ready},
+		"EachPending":           {c.readyNow(allPending(c.ctx, c.store, c.queueRef(), group, c.delay)), ready},
+		"EachPendingIn":         {c.readyNow(allPendingIn(c.ctx, c.store, c.queueRef(), group)), ready},
 		"PendingOf":             {c.readyNow(c.store.PendingOf(c.ctx, []int64{c.lane.id}, []string{group}, []time.Duration{c.delay})), ready},
 	} {
 		if result.got != result.want {

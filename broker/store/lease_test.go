@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -20,70 +21,54 @@ func TestExtendRenewsEveryLiveLeaseOfTheID(t *testing.T) {
 	c.Lease = 10 * time.Second
 	w.pop(c)
 	w.lease(other, 1)
-	lease, foreign := c.Worker.String(), uuid.New()
 	untouched := *w.cursor(other, wire.QueueModeGroup).Expires
 
-	extend := func(tenant uuid.UUID, lease string, seconds int) (int, time.Duration) {
+	// extend returns how long each renewed part of the lease now lasts.
+	extend := func(tenant, lease uuid.UUID, seconds int32) (left []time.Duration) {
 		t.Helper()
-		n, at, err := w.store.Extend(w.ctx, tenant, lease, seconds)
+		expiries, err := extendLease(w.ctx, w.store, tenant, lease, seconds)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n == 0 {
-			if !at.IsZero() {
-				t.Errorf("nothing renewed, yet it expires at %s", at)
-			}
-			return 0, 0
+		for _, at := range expiries {
+			left = append(left, at.Sub(w.now()).Round(time.Second))
 		}
-		return n, at.Sub(w.now()).Round(time.Second)
+		return left
 	}
-	for name, x := range map[string]struct {
-		tenant uuid.UUID
-		lease  string
-	}{
-		"another tenant": {foreign, lease},
-		"an unknown id":  {w.tenant, uuid.NewString()},
-		"a malformed id": {w.tenant, "lease-7"},
-		"an empty id":    {w.tenant, ""},
-	} {
-		if n, _ := extend(x.tenant, x.lease, 100); n != 0 {
-			t.Errorf("%s renewed %d", name, n)
-		}
+	if left := extend(uuid.New(), c.Worker, 100); left != nil {
+		t.Errorf("another tenant renewed it for %v", left)
+	}
+	if left := extend(w.tenant, uuid.New(), 100); left != nil {
+		t.Errorf("an unknown id was renewed for %v", left)
 	}
 	for _, x := range []struct {
 		rule    string
-		seconds int
+		seconds int32
 		want    time.Duration
 	}{
 		{"the seconds count from now", 100, 100 * time.Second},
 		{"a shorter one does not shorten", 20, 100 * time.Second},
 		{"none means the queue's lease time when that is longer than a minute", 0, 300 * time.Second},
 	} {
-		if n, d := extend(w.tenant, lease, x.seconds); n != 2 || d != x.want {
-			t.Errorf("%s: %d for %s, want %s", x.rule, n, d, x.want)
+		if left := extend(w.tenant, c.Worker, x.seconds); !slices.Equal(left, []time.Duration{x.want, x.want}) {
+			t.Errorf("%s: renewed for %v, want %s twice", x.rule, left, x.want)
 		}
 	}
 	w.exec("UPDATE queen.queues SET lease_time = 5")
 	w.exec("UPDATE queen.log_consumers SET lease_expires_at = clock_timestamp() + interval '1 s' WHERE worker_id = $1", c.Worker)
-	if n, d := extend(w.tenant, lease, 0); n != 2 || d != time.Minute {
-		t.Errorf("none means at least a minute: %d for %s", n, d)
+	if left := extend(w.tenant, c.Worker, 0); !slices.Equal(left, []time.Duration{time.Minute, time.Minute}) {
+		t.Errorf("none means at least a minute: renewed for %v", left)
 	}
-	if n, at, err := w.store.ExtendKnown(w.ctx, w.tenant, lease, 600, []int64{b.id, other.id}); n != 1 || err != nil || at.Sub(w.now()).Round(time.Second) != 600*time.Second {
-		t.Errorf("known partitions: %d, %s, %v", n, at, err)
-	}
-	if n, d := extend(w.tenant, lease, 120); n != 2 || d != 120*time.Second {
-		t.Errorf("the earliest expiry is reported: %d for %s", n, d)
-	}
-	w.exec("UPDATE queen.log_consumers SET lease_expires_at = clock_timestamp() WHERE worker_id = $1 AND partition_id = $2", c.Worker, a.id)
-	if n, d := extend(w.tenant, lease, 120); n != 1 || d != 600*time.Second {
-		t.Errorf("an expired lease is not revived: %d for %s", n, d)
+	w.exec("UPDATE queen.log_consumers SET lease_expires_at = now() - interval '1 s' WHERE partition_id = $1", a.id)
+	if left := extend(w.tenant, c.Worker, 120); !slices.Equal(left, []time.Duration{2 * time.Minute}) {
+		t.Errorf("an expired lease is not revived: renewed for %v", left)
 	}
 	if at := *w.cursor(other, wire.QueueModeGroup).Expires; !at.Equal(untouched) {
 		t.Error("another lease was renewed")
 	}
-	w.ack(w.group(b, lease, known(1, wire.AckCompleted)))
-	if n, _ := extend(w.tenant, lease, 120); n != 0 {
-		t.Errorf("after the end of the batch %d were renewed", n)
+	w.ack(w.group(b, c.Worker.String(), known(1, wire.AckCompleted)))
+	if left := extend(w.tenant, c.Worker, 120); left != nil {
+		t.Errorf("after the end of the batch it was renewed for %v", left)
 	}
 }
 

@@ -40,8 +40,7 @@ type LetterFilter struct {
 	Signature      string // of the error: see queen.error_signature_with_codes. It takes precedence over ErrorPart
 }
 
-// signatureMark starts an error filter that is a signature. Redrives store either kind in one column, so that a broker of the
-// previous release, which would ignore a new column and move everything, finds no match instead.
+// signatureMark starts an error filter that is a signature. Redrives store either kind in one column.
 const signatureMark = "\x01"
 
 // errorFilter returns ErrorPart or the marked Signature, or nil.

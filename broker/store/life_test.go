@@ -97,12 +97,12 @@ func TestIdsOfAnotherLifeAreNotUsed(t *testing.T) {
 		t.Errorf("a transaction: got %+v, %v", tv, err)
 	}
 	for rule, err := range map[string]error{
-		"bytes by key":     second(w.store.Blobs(w.ctx, life+1, []SegmentKey{{l.id, 0}})),
-		"bytes by address": second(w.store.Segments(w.ctx, life+1, []SegmentAddress{{l.id, 0}})),
+		"bytes by key":     second(w.store.Blobs(w.ctx, w.tenant, life+1, []SegmentKey{{l.id, 0}})),
+		"bytes by address": second(w.store.Segments(w.ctx, w.tenant, life+1, []SegmentAddress{{l.id, 0}})),
 		"a message":        second(w.store.Message(w.ctx, &BrowseLane{ID: l.id, Life: life + 1}, txn(0))),
-		"partitions":       second(w.store.QueuePartitions(w.ctx, &Queue{ID: w.id, Life: life + 1})),
-		"activity":         second(w.store.QueueActivity(w.ctx, &Queue{ID: w.id, Life: life + 1})),
-		"depth":            second(w.store.QueueDepth(w.ctx, &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue, Life: life + 1}, "g")),
+		"partitions":       second(allPartitions(w.ctx, w.store, &Queue{ID: w.id, Life: life + 1})),
+		"activity":         w.store.EachPartitionActivity(w.ctx, &Queue{ID: w.id, Life: life + 1}, nil),
+		"depth":            second(depthOf(w.ctx, w.store, &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue, Life: life + 1}, "g")),
 		"letters":          second(w.store.MoveLetters(w.ctx, &Move{Tenant: w.tenant, Letters: []uuid.UUID{uuid.New()}, Partition: Partition{ID: l.id, Life: life + 1}})),
 	} {
 		if e := wire.AsError(err); err == nil || e.Code != wire.DatabaseUnavailable || e.Outcome != wire.OutcomeNone {
@@ -119,8 +119,8 @@ func TestIdsOfAnotherLifeAreNotUsed(t *testing.T) {
 		"a queue":     one(w.store.LookupQueue(w.ctx, w.tenant, w.queue))(t).Life,
 		"a lane":      one(w.store.Lane(w.ctx, w.tenant, l.uid))(t).Life,
 		"lanes":       one(w.store.BrowseLanes(w.ctx, w.tenant, BrowseFilter{Queue: w.queue, Before: w.now()}, 10))(t)[0].Life,
-		"a segment":   one(w.store.Blobs(w.ctx, life, []SegmentKey{{l.id, 0}}))(t)[0].Life,
-		"segments":    one(w.store.Segments(w.ctx, life, []SegmentAddress{{l.id, 0}}))(t)[0].Life,
+		"a segment":   one(w.store.Blobs(w.ctx, w.tenant, life, []SegmentKey{{l.id, 0}}))(t)[0].Life,
+		"segments":    one(w.store.Segments(w.ctx, w.tenant, life, []SegmentAddress{{l.id, 0}}))(t)[0].Life,
 		"a range":     one(w.store.FetchRanges(w.ctx, w.tenant, []wire.FetchEntry{{Queue: w.queue, Partition: "a", MaxBytes: 1}}, 1, 1))(t)[0].Life,
 	} {
 		if got != life {

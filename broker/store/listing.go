@@ -102,18 +102,9 @@ func (s *Store) Queues(ctx context.Context, tenant uuid.UUID, f ResourceFilter) 
 	return all, nil
 }
 
-// QueuePartitions returns the partitions of a queue in bytewise order of their names. One read, no lock.
-func (s *Store) QueuePartitions(ctx context.Context, q *Queue) ([]PartitionDetail, error) {
-	var all []PartitionDetail
-	if err := s.EachPartition(ctx, q, func(p *PartitionDetail) { all = append(all, *p) }); err != nil {
-		return nil, err
-	}
-	return all, nil
-}
-
-// EachPartition calls each for the partitions that QueuePartitions would return, as they arrive. each must not block.
+// EachPartition calls each for the partitions of a queue in bytewise order of their names. One read, no lock. each must not block.
 func (s *Store) EachPartition(ctx context.Context, q *Queue, each func(*PartitionDetail)) error {
-	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitions, []any{q.ID, optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitions, []any{q.ID, q.Tenant}, func(rows pgx.Rows) error {
 		var p PartitionDetail
 		if err := p.scan(rows); err != nil {
 			return err

@@ -112,8 +112,6 @@ retention_enabled = true, completed_retention_seconds = $4, retention_seconds = 
 
 func (m *mixed) on(p *mixedProgress) *jobs { return &jobs{m.world, p.lane} }
 
-func (m *mixed) queueRef() *Queue { return &Queue{ID: m.id, Tenant: m.tenant, Name: m.queue} }
-
 func (m *mixed) fail(p *mixedProgress, format string, args ...any) {
 	m.rt.Helper()
 	m.rt.Fatalf("%s (group %s, partition %d from offset %d, unordered %v, delay %v)",
@@ -422,7 +420,7 @@ func (m *mixed) seekPartition(p *mixedProgress) {
 	if m.maybe("to the end") {
 		to, next = wire.Seek{ToEnd: true}, int64(len(p.jobs))
 	}
-	m.must(only(m.store.Seek(m.ctx, m.tenant, p.group.name, m.queue, kafkawire.PartitionName(p.number), to)))
+	m.must(only(m.store.Seek(m.ctx, m.tenant, p.group.name, m.queue, kafkawire.PartitionName(p.number), to, nil)))
 	p.moveTo(next)
 }
 
@@ -544,7 +542,7 @@ func (p *mixedProgress) depth() PartitionDepth {
 
 // checkSlowestDepth requires the depth without a group to be that of a reader with the most pending jobs.
 func (m *mixed) checkSlowestDepth() {
-	depth, err := m.store.QueueDepth(m.ctx, m.queueRef(), "")
+	depth, err := depthOf(m.ctx, m.store, m.queueRef(), "")
 	m.must(err)
 	for _, got := range depth.Partitions {
 		var readers []PartitionDepth
@@ -562,7 +560,7 @@ func (m *mixed) checkSlowestDepth() {
 }
 
 func (m *mixed) checkDepth(g *mixedGroup, what string) {
-	depth, err := m.store.QueueDepth(m.ctx, m.queueRef(), g.name)
+	depth, err := depthOf(m.ctx, m.store, m.queueRef(), g.name)
 	m.must(err)
 	for _, p := range g.progress {
 		if want := p.depth(); !slices.Contains(depth.Partitions, want) {
@@ -573,7 +571,7 @@ func (m *mixed) checkDepth(g *mixedGroup, what string) {
 
 // checkPending matters because a broker tries only the partitions that Pending lists as ready.
 func (m *mixed) checkPending(g *mixedGroup) {
-	listed, err := m.store.Pending(m.ctx, m.id, g.name, m.delay)
+	listed, err := allPending(m.ctx, m.store, m.queueRef(), g.name, m.delay)
 	m.must(err)
 	for _, p := range g.progress {
 		ready := func(l Pending) bool { return l.PartitionID == p.id && l.LeasedUntil.IsZero() && l.VisibleAt.IsZero() }

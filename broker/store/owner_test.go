@@ -1,7 +1,6 @@
 package store
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -9,11 +8,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/internal/joblist"
 	"github.com/queengate/queengate/broker/internal/lease"
-	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
@@ -33,8 +30,7 @@ type caller struct {
 // newCaller gives the tenant two queues with messages, cursors, leases and a dead letter.
 func (w *world) newCaller(tenant uuid.UUID, name string) *caller {
 	own := *w
-	connections := dbwork.Connections{Scheduler: fair.NewScheduler(fair.LimitsFor(8, 2), func(uuid.UUID) fair.Weight { return 1 })}
-	own.tenant, own.ctx = tenant, dbwork.ForTenant(connections.Attach(context.Background()), tenant)
+	own.tenant = tenant
 	c := &caller{world: &own}
 	c.q = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, fmt.Sprintf(`{"queue":%q}`, name)), wire.ConfigureMerge, Caps{}))
 	jobs := fmt.Sprintf(`{"queue":"%s-jobs","unordered":true,"maxLeases":1}`, name)
@@ -56,8 +52,8 @@ func (w *world) newCaller(tenant uuid.UUID, name string) *caller {
 	dead, leased := c.claimOf(&c.q, c.p, "dead"), c.claimOf(&c.q, c.p, "leased")
 	noError(w.store.ClaimBundle(w.ctx, []Claim{dead, leased, c.claimOf(&c.jobQueue, c.jobs, "leased")}))
 	w.ack(AckGroup{Tenant: tenant, Partition: c.p.UID, Group: "dead", Lease: dead.Worker.String(), Items: []AckItem{known(0, wire.AckDLQ)}})
-	noError(w.store.Seek(w.ctx, tenant, "pushed", name, "", wire.Seek{ToEnd: true}))
-	noError(w.store.Seek(w.ctx, tenant, "pushed", name+"-jobs", "", wire.Seek{ToEnd: true}))
+	noError(w.store.Seek(w.ctx, tenant, "pushed", name, "", wire.Seek{ToEnd: true}, nil))
+	noError(w.store.Seek(w.ctx, tenant, "pushed", name+"-jobs", "", wire.Seek{ToEnd: true}, nil))
 	w.pop(c.claimOf(&c.jobQueue, c.jobs, "pushed")) // converts the cursor
 	c.worker = leased.Worker
 	return c
@@ -90,6 +86,10 @@ func (c *caller) newSegment() []Segment {
 
 func (c *caller) browseLane() *BrowseLane { return &BrowseLane{ID: c.p.ID, UID: c.p.UID, Queue: c.q} }
 
+func (c *caller) sidecarRead(page *dedup.Page) SidecarRead {
+	return SidecarRead{Tenant: c.tenant, Partition: c.p.ID, Window: time.Hour, After: -1, Page: page}
+}
+
 func wholeLog(p Partition) []OffsetRange { return []OffsetRange{{Partition: p.ID, High: 9, Most: 9}} }
 
 // ownerProbe runs a statement that takes the id of a queue or partition, and reports whether it reached that queue or partition.
@@ -109,25 +109,23 @@ var tenantProbes = []ownerProbe{
 		return after != before
 	}},
 	{sidecar.sql, func(c *caller) bool {
-		return noError(c.store.Sidecar(c.ctx, c.p.ID, time.Hour, -1, func(SidecarRow) {})).Offset >= 0
+		return noError(c.store.Sidecar(c.ctx, c.sidecarRead(nil), func(SidecarRow) {})).Offset >= 0
 	}},
 	{searchIndex.sql, func(c *caller) bool {
 		c.exec(`INSERT INTO queen.dedup_runs VALUES ($1, 0, 0, 0, 0, now(), 'ready', '')`, c.p.ID)
 		defer c.exec("DELETE FROM queen.dedup_runs")
 		lookup := &dedup.Lookup{}
-		noError(c.store.Sidecar(dedup.WithPage(c.ctx, &dedup.Page{Lookup: lookup}), c.p.ID, time.Hour, -1, nil))
+		noError(c.store.Sidecar(c.ctx, c.sidecarRead(&dedup.Page{Lookup: lookup}), nil))
 		return lookup.Indexed != nil
 	}},
 	{blobsCall.sql, func(c *caller) bool {
-		return noError(c.store.Blobs(c.ctx, c.life(), []SegmentKey{{c.p.ID, 0}}))[0].Blob != nil
+		return noError(c.store.Blobs(c.ctx, c.tenant, c.life(), []SegmentKey{{c.p.ID, 0}}))[0].Blob != nil
 	}},
 	{segmentBlobs, func(c *caller) bool {
-		return noError(c.store.Segments(c.ctx, 0, []SegmentAddress{{c.p.ID, 0}}))[0].Blob != nil
+		return noError(c.store.Segments(c.ctx, c.tenant, 0, []SegmentAddress{{c.p.ID, 0}}))[0].Blob != nil
 	}},
-	{segmentHeads, func(c *caller) bool { return noError(c.store.SegmentHeads(c.ctx, wholeLog(c.p)))[0] != nil }},
+	{segmentHeads, func(c *caller) bool { return noError(c.store.SegmentHeads(c.ctx, c.tenant, wholeLog(c.p)))[0] != nil }},
 	{segmentAt, func(c *caller) bool { return noError(c.store.SegmentAt(c.ctx, c.tenant, c.p.ID, 0)) != nil }},
-	{deadOffsets, func(c *caller) bool { return noError(c.store.DeadOffsets(c.ctx, c.tenant, wholeLog(c.p)))[0] != nil }},
-	{spansInRanges, func(c *caller) bool { return noError(c.store.Spans(c.ctx, wholeLog(c.jobs)))[0] != nil }},
 	{messageByHash, func(c *caller) bool { return noError(c.store.Message(c.ctx, c.browseLane(), txn(1))) != nil }},
 	{messageDeliveries, func(c *caller) bool { return len(noError(c.store.Deliveries(c.ctx, c.browseLane(), 1))) > 0 }},
 	{jobRanges, func(c *caller) (found bool) {
@@ -141,10 +139,9 @@ var tenantProbes = []ownerProbe{
 	}},
 	{queueGroups, func(c *caller) bool { return len(noError(c.store.QueueGroups(c.ctx, &c.q, "leased"))) > 0 }},
 	{jobWaits, func(c *caller) bool { return len(noError(c.store.JobWaits(c.ctx, &c.jobQueue, "leased", ""))) > 0 }},
-	{queueDepth, func(c *caller) bool { return len(noError(c.store.QueueDepth(c.ctx, &c.q, "leased")).Partitions) > 0 }},
-	{slowestDepth, func(c *caller) bool { return len(noError(c.store.QueueDepth(c.ctx, &c.q, "")).Partitions) > 0 }},
-	{queuePartitions, func(c *caller) bool { return len(noError(c.store.QueuePartitions(c.ctx, &c.q))) > 0 }},
-	{partitionActivity, func(c *caller) bool { return len(noError(c.store.QueueActivity(c.ctx, &c.q))) > 0 }},
+	{queueDepth, func(c *caller) bool { return len(noError(depthOf(c.ctx, c.store, &c.q, "leased")).Partitions) > 0 }},
+	{slowestDepth, func(c *caller) bool { return len(noError(depthOf(c.ctx, c.store, &c.q, "")).Partitions) > 0 }},
+	{queuePartitions, func(c *caller) bool { return len(noError(allPartitions(c.ctx, c.store, &c.q))) > 0 }},
 	{queuePartitionsActivity, func(c *caller) (found bool) {
 		noError(0, c.store.EachPartitionActivity(c.ctx, &c.q, func(*PartitionDetail, PartitionActivity) { found = true }))
 		return found
@@ -153,14 +150,10 @@ var tenantProbes = []ownerProbe{
 	{previewRetention, func(c *caller) bool {
 		return noError(c.store.PreviewRetention(c.ctx, &c.q, wire.QueueOptions{RetentionEnabled: true, RetentionSeconds: 1})).Messages > 0
 	}},
-	{sqlPending, func(c *caller) bool { return noError(c.store.Pending(c.ctx, c.q.ID, "free", 0)) != nil }},
-	{sqlPendingIn, func(c *caller) bool { return noError(c.store.PendingIn(c.ctx, []int64{c.q.ID}, "free")) != nil }},
+	{sqlPending, func(c *caller) bool { return noError(allPending(c.ctx, c.store, &c.q, "free", 0)) != nil }},
+	{sqlPendingIn, func(c *caller) bool { return noError(allPendingIn(c.ctx, c.store, &c.q, "free")) != nil }},
 	{sqlPendingOf, func(c *caller) bool {
 		return noError(c.store.PendingOf(c.ctx, []int64{c.p.ID}, []string{"free"}, []time.Duration{0}))[0].Tenant == c.tenant
-	}},
-	{sqlExtendKnown, func(c *caller) bool {
-		renewed, _, err := c.store.ExtendKnown(c.ctx, c.tenant, c.worker.String(), 7200, []int64{c.p.ID})
-		return noError(renewed, err) > 0
 	}},
 	{findLeasesCall.sql, func(c *caller) bool {
 		l := lease.Lookup{Cursor: lease.Cursor{Partition: c.p.ID, Group: "leased"}, Tenant: c.tenant, ID: c.worker, Arrived: time.Now()}
@@ -171,10 +164,10 @@ var tenantProbes = []ownerProbe{
 		return noError(c.store.RenewLeases(c.ctx, []lease.Renewal{{Held: held}}, false))[0] != lease.Result{}
 	}},
 	{sqlShorten, func(c *caller) bool {
-		noError(0, c.store.ShortenLease(c.ctx, c.p.ID, "leased", c.worker, 1))
+		noError(0, c.store.ShortenLease(c.ctx, c.tenant, c.p.ID, "leased", c.worker, 1))
 		return *c.cursor(lane{id: c.p.ID}, "leased").BatchEnd == 1
 	}},
-	{pushBundle.sql, func(c *caller) bool { // without a uid, as older brokers push
+	{pushBundle.sql, func(c *caller) bool { // without a uid
 		return noError(c.store.PushBundle(c.ctx, []Segment{c.segmentOf(lane{id: c.p.ID}, "no uid")}))[0].Status != PushMissing
 	}},
 	{fireTimers, func(c *caller) bool {
@@ -189,8 +182,8 @@ var tenantProbes = []ownerProbe{
 		c.scan(reclaimPartitions, []any{l.Task, l.Holder, l.Fence, c.tenant, []int64{c.idle.ID}, time.Duration(0)}, &deleted)
 		return deleted > 0
 	}},
-	{deleteParts, func(c *caller) bool {
-		return len(noError(c.store.DeletePartitions(c.ctx, c.tenant, []int64{c.p.ID}))) > 0
+	{"queen.delete_partitions", func(c *caller) bool {
+		return len(noError(deletePartitions(c.ctx, c.store, c.tenant, []int64{c.p.ID}))) > 0
 	}},
 }
 

@@ -18,9 +18,9 @@ var queuePartitionsActivity = statement(`SELECT p.last_write_at,
     ` + partitionColumns + ` FROM ` + partitionsOfQueue + `
 ORDER BY p.name`)
 
-// EachPartitionActivity is EachPartition with what QueueActivity would return for each partition.
+// EachPartitionActivity is EachPartition with what happened last on each partition.
 func (s *Store) EachPartitionActivity(ctx context.Context, q *Queue, each func(*PartitionDetail, PartitionActivity)) error {
-	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitionsActivity, []any{q.ID, optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitionsActivity, []any{q.ID, q.Tenant}, func(rows pgx.Rows) error {
 		var p PartitionDetail
 		var written *time.Time
 		var consumed int64
@@ -33,12 +33,14 @@ func (s *Store) EachPartitionActivity(ctx context.Context, q *Queue, each func(*
 	return err
 }
 
-// EachLaggingLane calls each for the rows that LaggingPage would return.
+// EachLaggingLane calls each for a page of the partitions where a group has had something pending for at least that long, the oldest
+// first. A limit of 0 means all.
 func (s *Store) EachLaggingLane(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page, each func(*Lane)) error {
 	return s.eachLane(ctx, "list lagging groups", laggingLanes, each, tenant, nil, int64(least/time.Second), limitOf(page), page.Offset)
 }
 
-// EachGroupLane calls each for the rows that GroupPage would return.
+// EachGroupLane calls each for a page of a group's partitions by queue and partition, on one queue or, with "", on all. A limit of 0
+// means all. An unknown group has none.
 func (s *Store) EachGroupLane(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page, each func(*Lane)) error {
 	return s.eachLane(ctx, "read group", groupLanes, each, tenant, group, orNull(queue), limitOf(page), page.Offset)
 }

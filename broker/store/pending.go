@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 )
 
@@ -55,13 +56,13 @@ var (
 	sqlPending = statement(sqlPendingColumns + `
   FROM (SELECT q.id AS queue_id, q.max_leases, q.rate_limit, q.unordered, w.consumer_group, $3::bigint * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
-          JOIN queen.queues q ON q.id = $1 AND (q.tenant_id = $4) IS NOT FALSE` + sqlPendingRegistration + `) d
+          JOIN queen.queues q ON q.id = $1 AND q.tenant_id = $4` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingIn = statement(sqlPendingColumns + `, d.queue
   FROM (SELECT q.id AS queue_id, q.name AS queue, q.max_leases, q.rate_limit, q.unordered, w.consumer_group, q.delayed_processing * interval '1 s' AS delay,
                r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
-          JOIN queen.queues q ON q.id = ANY ($1::bigint[]) AND (q.tenant_id = $3) IS NOT FALSE` + sqlPendingRegistration + `) d
+          JOIN queen.queues q ON q.id = ANY ($1::bigint[]) AND q.tenant_id = $3` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingOf = statement(sqlPendingColumns + `, '', d.tenant_id
   FROM (SELECT w.n, w.id, q.tenant_id, q.max_leases, q.rate_limit, q.unordered, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
@@ -72,41 +73,29 @@ var (
   JOIN queen.log_partitions p ON p.id = d.id` + sqlPendingJoins + ` ORDER BY d.n`)
 )
 
-// Pending returns the partitions of the queue with messages behind the group's cursor, in id order: the seed of a
+// EachPending calls each for the partitions of the queue with messages behind the group's cursor, in id order: the seed of a
 // ready ring. A partition without a cursor counts as pending while its registration may start the group before its end;
 // one that retention emptied counts until a claim seals it. So it may say too much, never too little. A paused group has none.
-func (s *Store) Pending(ctx context.Context, queueID int64, group string, delay time.Duration) ([]Pending, error) {
-	return s.pending(ctx, sqlPending, queueID, group, delay.Milliseconds(), contextOwner(ctx))
+// each must not block.
+func (s *Store) EachPending(ctx context.Context, q *Queue, group string, delay time.Duration, each func(*Pending)) error {
+	return s.eachPending(ctx, each, sqlPending, q.ID, group, delay.Milliseconds(), q.Tenant)
 }
 
-// PendingOf is Pending for some (partition, group) pairs, given as parallel slices: the one set-based probe per second
+// EachPendingIn is EachPending for several queues of a tenant, each with its own delay.
+func (s *Store) EachPendingIn(ctx context.Context, tenant uuid.UUID, queues []int64, group string, each func(*Pending)) error {
+	return s.eachPending(ctx, each, sqlPendingIn, queues, group, tenant)
+}
+
+// PendingOf is EachPending for some (partition, group) pairs, given as parallel slices: the one set-based probe per second
 // for partitions behind foreign leases. Pairs without pending messages are not in the result, the others stand in the order given.
 func (s *Store) PendingOf(ctx context.Context, partitions []int64, groups []string, delay []time.Duration) ([]Pending, error) {
 	ms := make([]int64, len(delay))
 	for i, d := range delay {
 		ms[i] = d.Milliseconds()
 	}
-	return s.pending(ctx, sqlPendingOf, partitions, groups, ms)
-}
-
-// PendingIn is Pending for several queues, each with its own delay.
-func (s *Store) PendingIn(ctx context.Context, queues []int64, group string) ([]Pending, error) {
-	return s.pending(ctx, sqlPendingIn, queues, group, contextOwner(ctx))
-}
-
-// EachPending calls each for the partitions that Pending would return, as they arrive. each must not block.
-func (s *Store) EachPending(ctx context.Context, queueID int64, group string, delay time.Duration, each func(*Pending)) error {
-	return s.eachPending(ctx, each, sqlPending, queueID, group, delay.Milliseconds(), contextOwner(ctx))
-}
-
-// EachPendingIn does the same for PendingIn.
-func (s *Store) EachPendingIn(ctx context.Context, queues []int64, group string, each func(*Pending)) error {
-	return s.eachPending(ctx, each, sqlPendingIn, queues, group, contextOwner(ctx))
-}
-
-func (s *Store) pending(ctx context.Context, sql string, args ...any) (out []Pending, err error) {
-	err = s.eachPending(ctx, func(p *Pending) { out = append(out, *p) }, sql, args...)
-	return out, err
+	var found []Pending
+	err := s.eachPending(ctx, func(p *Pending) { found = append(found, *p) }, sqlPendingOf, partitions, groups, ms)
+	return found, err
 }
 
 func (s *Store) eachPending(ctx context.Context, each func(*Pending), sql string, args ...any) error {

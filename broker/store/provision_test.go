@@ -81,7 +81,7 @@ func TestNamesNeverCrossTenants(t *testing.T) {
 	if existed, _, err := w.DeleteQueue(t.Context(), other, "q"); !existed || err != nil {
 		t.Errorf("delete: %v, %v", existed, err)
 	}
-	if got, err := w.DeletePartitions(t.Context(), other, []int64{mine.ID}); len(got) != 0 || err != nil {
+	if got, err := deletePartitions(t.Context(), w.Store, other, []int64{mine.ID}); len(got) != 0 || err != nil {
 		t.Errorf("deleted %v, %v", got, err)
 	}
 	if p, err := w.Lookup(t.Context(), w.tenant, []Pair{{"q", "a"}}); err != nil || p[0] != mine {

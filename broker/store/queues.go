@@ -53,7 +53,6 @@ var (
 	setEncryption = statement(`SELECT queen.set_encryption($1, $2)`)
 	bumpConfig    = statement(`SELECT queen.bump_config($1)`)
 	deleteQueue   = statement(`SELECT existed, partitions FROM queen.delete_queue($1, $2)`)
-	deleteParts   = statement(`SELECT queen.delete_partitions($1, $2)`)
 	sweepDropped  = statement(`SELECT queen.sweep_dropped($1)`)
 )
 
@@ -198,13 +197,6 @@ func (s *Store) DeleteQueue(ctx context.Context, tenant uuid.UUID, queue string)
 		_, _ = s.SweepDropped(ctx)
 	}
 	return existed, partitions, nil
-}
-
-// DeletePartitions removes those of the partitions that belong to the tenant, as DeleteQueue does, and returns their
-// ids. Their queue stays.
-func (s *Store) DeletePartitions(ctx context.Context, tenant uuid.UUID, partitions []int64) (deleted []int64, err error) {
-	err = s.commit(ctx, "delete partitions", deleteParts, []any{tenant, partitions}, []any{&deleted})
-	return deleted, err
 }
 
 // SweepDropped deletes a bounded number of log rows of deleted queues and partitions, in a commit of its own, and

@@ -202,7 +202,7 @@ func TestDeletePartitionsKeepsTheCountOfTheirQueue(t *testing.T) {
 	for _, name := range []string{"Default", "a", "b", "c"} {
 		ids = append(ids, w.partition("q", name).ID)
 	}
-	deleted, err := w.DeletePartitions(t.Context(), w.tenant, []int64{ids[2], ids[0], 1 << 40})
+	deleted, err := deletePartitions(t.Context(), w.Store, w.tenant, []int64{ids[2], ids[0], 1 << 40})
 	if err != nil || !cmp.Equal(deleted, []int64{ids[0], ids[2]}) {
 		t.Fatalf("got %v, %v", deleted, err)
 	}
@@ -245,7 +245,7 @@ func TestListing(t *testing.T) {
 		t.Errorf("an empty queue: got %+v", q)
 	}
 
-	parts, err := w.QueuePartitions(t.Context(), &list[0].Queue)
+	parts, err := allPartitions(t.Context(), w.Store, &list[0].Queue)
 	if err != nil || len(parts) != 2 {
 		t.Fatalf("got %+v, %v", parts, err)
 	}

@@ -22,7 +22,7 @@ FROM (SELECT *, (SELECT queen.current_epoch($1)) AS epoch FROM queen.fetch_range
 )
 
 var blobsCall = hotStatement("segments", `SELECT n, base_offset, end_offset, created_at, blob
-FROM queen.segment_blobs(queen.owned_partitions(($3::uuid[])[1], $1), $2)`, false)
+FROM queen.segment_blobs(queen.owned_partitions($3::uuid, $1), $2)`, false)
 
 // Range is what a reader gets of one entry, before the bytes of its segments are read.
 type Range struct {
@@ -80,7 +80,7 @@ type SegmentKey struct{ Partition, Base int64 }
 
 // Blobs reads the bytes of segments that were found in that life of the database, in another one it is an error; element
 // i answers keys[i] and has no bytes when retention has removed the segment.
-func (s *Store) Blobs(ctx context.Context, life Life, keys []SegmentKey) ([]StoredSegment, error) {
+func (s *Store) Blobs(ctx context.Context, tenant uuid.UUID, life Life, keys []SegmentKey) ([]StoredSegment, error) {
 	out := make([]StoredSegment, len(keys))
 	conn, err := s.acquire(ctx, blobsCall.op)
 	if err != nil {
@@ -94,7 +94,7 @@ func (s *Store) Blobs(ctx context.Context, life Life, keys []SegmentKey) ([]Stor
 	defer c.release()
 	c.int8s(len(keys), func(i int) int64 { return keys[i].Partition })
 	c.int8s(len(keys), func(i int) int64 { return keys[i].Base })
-	c.contextOwner(ctx)
+	c.uuid(tenant)
 	err = runOn(ctx, conn.Conn(), blobsCall, c, func(r [][]byte) {
 		out[asInt8(r[0])-1] = StoredSegment{Base: asInt8(r[1]), End: asInt8(r[2]), CreatedAt: asTime(r[3]), Blob: bytes.Clone(r[4]), Life: life}
 	})

@@ -36,7 +36,7 @@ INSERT INTO queen.log_segments SELECT id, 0, 0, now(), 1, '' FROM p`, w.id, part
 		b.Run(fmt.Sprintf("partitions=%d/pending", partitions), func(b *testing.B) {
 			group := register(b)
 			for b.Loop() {
-				if found, err := w.store.Pending(w.ctx, w.id, group, time.Duration(0)); err != nil || len(found) != 0 {
+				if found, err := allPending(w.ctx, w.store, w.queueRef(), group, time.Duration(0)); err != nil || len(found) != 0 {
 					b.Fatal(len(found), err)
 				}
 			}

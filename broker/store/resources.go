@@ -147,14 +147,8 @@ type PartitionSummary struct {
 	LagSeconds int64 // age of the oldest pending message, or 0
 }
 
-// Partitions returns a page of the tenant's partitions by queue and name, and how many match in all (0 for a page
-// behind the last one). One read, no lock.
-func (s *Store) Partitions(ctx context.Context, tenant uuid.UUID, f ResourceFilter) (page []PartitionSummary, matching int64, err error) {
-	matching, err = s.EachPartitionSummary(ctx, tenant, f, func(p *PartitionSummary) { page = append(page, *p) })
-	return page, matching, err
-}
-
-// EachPartitionSummary calls each for the partitions that Partitions would return, as they arrive. each must not block.
+// EachPartitionSummary calls each for a page of the tenant's partitions by queue and name, and returns how many match in all (0 for a
+// page behind the last one). One read, no lock. each must not block.
 func (s *Store) EachPartitionSummary(ctx context.Context, tenant uuid.UUID, f ResourceFilter, each func(*PartitionSummary)) (matching int64, err error) {
 	args := []any{tenant, orNull(f.Namespace), orNull(f.Task), orNull(f.Queue), orNull(f.Partition), limitOf(f.Page), f.Offset}
 	err = s.query(ctx, "list partitions", listPartitions, args, func(rows pgx.Rows) error {

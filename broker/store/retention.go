@@ -117,7 +117,7 @@ func (s *Store) SweepTrimmed(ctx context.Context, l TaskLease, limit int) (rows 
 
 // ReclaimPartitions deletes at most limit partitions that are empty and to which nobody has come for idle, oldest first,
 // and returns how many. Dead letters, a live lease and a group that was active within idle are vetoes; all is decided
-// again under the partition's lock. Each tenant's are deleted in one commit, by the routine of DeletePartitions, and a
+// again under the partition's lock. Each tenant's are deleted in one commit, by queen.delete_partitions, and a
 // push that meets it finds its partition missing and makes it anew. Errors: ErrFenced.
 func (s *Store) ReclaimPartitions(ctx context.Context, l TaskLease, idle time.Duration, limit int) (deleted int64, err error) {
 	var tenants []uuid.UUID

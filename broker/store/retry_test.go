@@ -41,7 +41,7 @@ func TestBackoffFollowsTheFailuresOfOneMessage(t *testing.T) {
 			t.Errorf("%s: waits %s, want %s", c.say, wait, c.want)
 		}
 		claimed := w.pop(w.claim(wire.QueueModeGroup, l))[0]
-		pending, err := w.store.Pending(w.ctx, w.id, wire.QueueModeGroup, 0)
+		pending, err := allPending(w.ctx, w.store, w.queueRef(), wire.QueueModeGroup, 0)
 		if err != nil || claimed.Status != ClaimEmpty || claimed.VisibleAt.IsZero() || !pending[0].VisibleAt.Equal(claimed.VisibleAt) {
 			t.Fatalf("during the wait: claimed %+v, pending %+v, %v", claimed, pending, err)
 		}

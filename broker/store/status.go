@@ -95,27 +95,6 @@ type PartitionActivity struct {
 	LastWrite time.Time // within a second; zero before the first write
 }
 
-// Indexes: log_partitions (queue_id, name), log_consumers_pkey.
-var partitionActivity = statement(`SELECT p.id, p.last_write_at, (SELECT coalesce(sum(k.total_consumed), 0)::bigint FROM queen.log_consumers k WHERE k.partition_id = p.id)
-FROM queen.log_partitions p WHERE p.queue_id = $1 AND queen.owns_queue($2, $1)`)
-
-// QueueActivity returns what happened last on the partitions of a queue, by their id.
-func (s *Store) QueueActivity(ctx context.Context, q *Queue) (map[int64]PartitionActivity, error) {
-	all := map[int64]PartitionActivity{}
-	_, err := s.queryIn(ctx, q.Life, "queue activity", partitionActivity, []any{q.ID, optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
-		var id int64
-		var a PartitionActivity
-		var at *time.Time
-		err := rows.Scan(&id, &at, &a.Consumed)
-		if at != nil {
-			a.LastWrite = *at
-		}
-		all[id] = a
-		return err
-	})
-	return all, err
-}
-
 // Growth is how many partitions of a queue, or with Queue "" of all, were created in a bucket.
 type Growth struct {
 	Bucket  time.Time

@@ -122,9 +122,7 @@ func TestJobsWithOneTimeAreListedInFiringOrder(t *testing.T) {
 			if err != nil || len(page) != 1 || page[0].TransactionID != fmt.Sprint(i) || more != (i < 9) {
 				t.Fatalf("page %d of %+v: %+v, %v, %v", i, want, page, more, err)
 			}
-			if want.After = page[0].DelayedPosition; i%2 == 0 {
-				want.After.Arrival = nil // as in a cursor of 0.6.0
-			}
+			want.After = page[0].DelayedPosition
 		}
 	}
 }

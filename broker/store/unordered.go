@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -12,14 +11,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A broker records itself every minute.
 var unorderedObstacles = statement(`SELECT
-    EXISTS (SELECT FROM queen.brokers b WHERE NOT b.serves_unordered AND b.seen_at > now() - $3::interval),
     (SELECT min(r.consumer_group) FROM queen.group_registrations r WHERE r.tenant_id = $1 AND r.queue = $2 AND r.conflation),
     (SELECT min(s.name) FROM queen.stream_queries s WHERE s.tenant_id = $1 AND s.source_queue = $2)`)
-
-// brokerSilence is how long after its last record a broker counts as stopped.
-const brokerSilence = 90 * time.Second
 
 // checkUnordered refuses the options of a queue if they do not fit its kind, or change its kind when that cannot work.
 // It also converts the rate limit to its stored form.
@@ -39,7 +33,7 @@ func checkUnordered(ctx context.Context, tx pgx.Tx, q *Queue, was bool) (err err
 	case was || !o.Unordered:
 		return nil
 	}
-	reason, err := scanUnorderedObstacle(tx.QueryRow(ctx, unorderedObstacles, q.Tenant, q.Name, brokerSilence))
+	reason, err := scanUnorderedObstacle(tx.QueryRow(ctx, unorderedObstacles, q.Tenant, q.Name))
 	if reason != "" {
 		return wire.Errorf(wire.Conflict, "%s", reason)
 	}
@@ -48,7 +42,7 @@ func checkUnordered(ctx context.Context, tx pgx.Tx, q *Queue, was bool) (err err
 
 // UnorderedObstacle returns why Configure would refuse to make an ordered or new queue unordered, or "". One read, no lock.
 func (s *Store) UnorderedObstacle(ctx context.Context, tenant uuid.UUID, queue string) (reason string, err error) {
-	err = s.query(ctx, "check for unordered", unorderedObstacles, []any{tenant, queue, brokerSilence}, func(rows pgx.Rows) (err error) {
+	err = s.query(ctx, "check for unordered", unorderedObstacles, []any{tenant, queue}, func(rows pgx.Rows) (err error) {
 		reason, err = scanUnorderedObstacle(rows)
 		return err
 	})
@@ -56,12 +50,9 @@ func (s *Store) UnorderedObstacle(ctx context.Context, tenant uuid.UUID, queue s
 }
 
 func scanUnorderedObstacle(row pgx.Row) (reason string, err error) {
-	var oldBroker bool
 	var group, stream *string
-	switch err = row.Scan(&oldBroker, &group, &stream); {
+	switch err = row.Scan(&group, &stream); {
 	case err != nil:
-	case oldBroker:
-		reason = fmt.Sprintf("unordered needs every broker of the cell to be upgraded; an older one ran within the last %v", brokerSilence)
 	case group != nil:
 		reason = fmt.Sprintf("unordered does not work with conflation, which the consumer group %q uses; delete that group first", *group)
 	case stream != nil:

@@ -115,9 +115,9 @@ func (w *world) fill(name string) tenancy {
 		w.t.Fatalf("%+v", vs[0])
 	}
 	w.exec("SELECT queen.record_replays($1, array_agg(id), $2, '{2}') FROM queen.log_dlq WHERE tenant_id = $1", of.id, ps[0].ID)
-	_, err = w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true})
+	_, err = w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true}, nil)
 	must(err)
-	_, err = w.store.Seek(w.ctx, of.id, "never-popped", "sales.orders", "a", wire.Seek{ToEnd: true})
+	_, err = w.store.Seek(w.ctx, of.id, "never-popped", "sales.orders", "a", wire.Seek{ToEnd: true}, nil)
 	must(err)
 	w.exec(`SELECT queen.set_group_paused($1, $2, $3, true)`, of.id, wire.QueueModeGroup, "other")
 	must(joinKafkaGroup(w.ctx, w.store, of.id, "kafka", "m", nil))
@@ -156,7 +156,7 @@ func (w *world) fill(name string) tenancy {
 	if tr.Segments != 2 {
 		w.t.Fatalf("%+v", tr)
 	}
-	_, err = w.store.DeletePartitions(w.ctx, of.id, []int64{ps[2].ID})
+	_, err = deletePartitions(w.ctx, w.store, of.id, []int64{ps[2].ID})
 	must(err)
 	return of
 }
@@ -408,7 +408,7 @@ func TestAClosedTenantNeverBeginsAgain(t *testing.T) {
 	if _, err := w.store.Provision(w.ctx, of.id, []Pair{{"sales.orders", "a"}}, Caps{}); !Closed(err) {
 		t.Errorf("it begins anew: %v", err)
 	}
-	if _, err := w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true}); err != nil {
+	if _, err := w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true}, nil); err != nil {
 		t.Errorf("a seek of nothing: %v", err)
 	}
 	// After the wipe, waiting polls register again and a broker saves the tenant's last minute.

@@ -253,3 +253,5 @@ func openFrame(blob []byte, i int) (segment.Frame, error) {
 	}
 	return r.Frame(i), nil
 }
+
+func (w *world) queueRef() *Queue { return &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue} }

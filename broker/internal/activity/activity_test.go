@@ -23,14 +23,13 @@ type cell struct {
 	tenant uuid.UUID
 	stop   func()
 
-	mu          sync.Mutex // guards all below; the test holds it except in sleep and stop
-	rows        map[string]store.GroupActivity
-	writes      map[string]int
-	list        map[int64]time.Time
-	statements  int
-	olderBroker bool
-	rowsLocked  bool
-	err         error
+	mu         sync.Mutex // guards all below; the test holds it except in sleep and stop
+	rows       map[string]store.GroupActivity
+	writes     map[string]int
+	list       map[int64]time.Time
+	statements int
+	rowsLocked bool
+	err        error
 }
 
 func (c *cell) RecordActivity(_ context.Context, all []store.GroupActivity) error {
@@ -45,7 +44,7 @@ func (c *cell) RecordActivity(_ context.Context, all []store.GroupActivity) erro
 	return c.err
 }
 
-func (c *cell) SaveIdlePolls(_ context.Context, _ uuid.UUID, now time.Time, all []idlepoll.Poll) (bool, error) {
+func (c *cell) SaveIdlePolls(_ context.Context, _ uuid.UUID, now time.Time, all []idlepoll.Poll) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.statements++; c.err == nil {
@@ -54,7 +53,7 @@ func (c *cell) SaveIdlePolls(_ context.Context, _ uuid.UUID, now time.Time, all 
 			c.list[p.Group] = cmp.Or(p.Ended, now)
 		}
 	}
-	return c.olderBroker, c.err
+	return c.err
 }
 
 func (c *cell) IdlePolls(context.Context, uuid.UUID) (map[int64]time.Time, error) { return c.list, nil }
@@ -126,18 +125,6 @@ func TestIdleTenantsShareOneStatementAMinute(t *testing.T) {
 			t.Errorf("an hour took %d statements and %d rows, and lists %d groups", c.statements, c.writes["g"], len(c.list))
 		}
 		c.wantLastPoll("g", c.rows["g"].LastPoll) // other tenants' polls do not count
-	})
-}
-
-func TestIdleGroupsKeepTheirRowsCurrentForAnOlderBroker(t *testing.T) {
-	withCell(t, func(t *testing.T, c *cell) {
-		c.Begin(c.key("g"))
-		for _, older := range []bool{false, true, true, false} {
-			c.olderBroker = older
-			if c.sleep(time.Minute); c.rows["g"].LastPoll.Equal(time.Now()) != older {
-				t.Errorf("older broker: %v; the row is %v old", older, time.Since(c.rows["g"].LastPoll))
-			}
-		}
 	})
 }
 

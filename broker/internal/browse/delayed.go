@@ -42,7 +42,7 @@ func (api *API) delayedJobs(x *httpapi.Exchange, f *joblist.Filter, cursor strin
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	page, more, err := api.Search.DelayedJobs(ctx, x.Caller.Tenant, want)
+	page, more, err := api.DB.DelayedJobs(ctx, x.Caller.Tenant, want)
 	for i := range page {
 		d := &page[i]
 		lane := &store.BrowseLane{ID: d.PartitionID, UID: d.PartitionUID, Name: d.Partition, Queue: store.Queue{Tenant: x.Caller.Tenant, Name: d.Queue}}
@@ -62,7 +62,7 @@ func (api *API) delayedJobs(x *httpapi.Exchange, f *joblist.Filter, cursor strin
 // keeps the step bounded.
 func (s *search) scanTimers(ctx context.Context) error {
 	want := joblist.DelayedPage{Queue: s.filter.Queue, After: *s.Timers, Limit: stepTimers, MaxBytes: stepBytes / 2, Payloads: !s.withhold}
-	page, more, err := s.api.Search.DelayedJobs(ctx, s.tenant, want)
+	page, more, err := s.api.DB.DelayedJobs(ctx, s.tenant, want)
 	if err != nil {
 		return err
 	}

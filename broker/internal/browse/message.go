@@ -41,11 +41,11 @@ func (api *API) getMessageAt(x *httpapi.Exchange) error {
 		return wire.Errorf(wire.InvalidRequest, "offset must be a whole number, 0 or more")
 	}
 	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowseLane) (*store.StoredMessage, *store.Letter, error) {
-		m, err := api.Search.MessageAt(ctx, lane, offset)
+		m, err := api.DB.MessageAt(ctx, lane, offset)
 		if err != nil {
 			return nil, nil, err
 		}
-		l, err := api.Search.LetterAtOffset(ctx, x.Caller.Tenant, lane.UID, offset)
+		l, err := api.DB.LetterAtOffset(ctx, x.Caller.Tenant, lane.UID, offset)
 		return m, l, err
 	})
 }
@@ -89,7 +89,7 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 	if err != nil {
 		return err
 	}
-	row.state, row.job = api.describe(lane, ranges[0])
+	row.state, row.job = describe(lane, ranges[0])
 	if err := api.newStateReader(x.Caller.Tenant, "").follow(ctx, []messageRow{row}, maxReplayChain); err != nil {
 		return err
 	}

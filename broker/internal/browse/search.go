@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -22,18 +21,6 @@ import (
 
 // A search has no index and no state on the server. Each request reads a bounded part of the delayed jobs, and one of the log and
 // then the dead letters. It returns a cursor that says where to continue. See docs/adr/0031-diagnosis-data.md.
-
-// SearchStore holds the methods that cannot be in Store, which is part of the exported broker.Store.
-type SearchStore interface {
-	jobStore
-	InTx(ctx context.Context, op string, f func(pgx.Tx) error) error
-	SearchSegments(ctx context.Context, tenant uuid.UUID, f store.BrowseFilter, transactionID string, at store.SearchPosition) ([]store.SearchSegment, *store.SearchPosition, error)
-	SearchSize(ctx context.Context, tenant uuid.UUID, f store.BrowseFilter) (int64, error)
-	SegmentAt(ctx context.Context, tenant uuid.UUID, partition, offset int64) (*store.SearchSegment, error)
-	MessageAt(ctx context.Context, l *store.BrowseLane, offset int64) (*store.StoredMessage, error)
-	Deliveries(ctx context.Context, l *store.BrowseLane, offset int64) (map[string]wire.Delivery, error)
-	LetterAtOffset(ctx context.Context, tenant, partition uuid.UUID, offset int64) (*store.Letter, error)
-}
 
 const (
 	defaultMatches = 50
@@ -157,10 +144,10 @@ func (s *search) step(ctx context.Context) (err error) {
 		if s.done, err = s.lookUpID(ctx); s.done || err != nil {
 			return err
 		}
-		if s.Total, err = s.api.Search.SearchSize(ctx, s.tenant, s.filter); err != nil {
+		if s.Total, err = s.api.DB.SearchSize(ctx, s.tenant, s.filter); err != nil {
 			return err
 		}
-		timers, err := s.api.Search.CountDelayedJobs(ctx, s.tenant, s.filter.Queue, "", maxRowCount)
+		timers, err := s.api.DB.CountDelayedJobs(ctx, s.tenant, s.filter.Queue, "", maxRowCount)
 		if err != nil {
 			return err
 		}
@@ -203,7 +190,8 @@ func (s *search) scanStored(ctx context.Context) error {
 // findRemovedReplays ends a search by id with the messages of which only the record of their replay is left.
 func (s *search) findRemovedReplays(ctx context.Context) error {
 	room := s.limit - len(s.matches)
-	found, err := s.api.Search.RemovedReplays(ctx, s.tenant, s.filter, s.transactionID, s.messageID, wire.Page{Limit: room + 1, Offset: int(s.Replays)})
+	page := wire.Page{Limit: room + 1, Offset: int(s.Replays)}
+	found, err := s.api.DB.RemovedReplays(ctx, s.tenant, s.filter, s.transactionID, s.messageID, page)
 	for _, m := range found[:min(room, len(found))] {
 		if m.Matched = inTransactionID; m.ID == s.messageID {
 			m.Matched = inMessageID
@@ -222,7 +210,7 @@ func (s *search) lookUpID(ctx context.Context) (found bool, err error) {
 		return false, nil
 	}
 	offset, partition := positionOf(s.messageID)
-	g, err := s.api.Search.SegmentAt(ctx, s.tenant, partition, offset)
+	g, err := s.api.DB.SegmentAt(ctx, s.tenant, partition, offset)
 	if f := &s.filter; err != nil || g == nil || !s.inTimeRange(g.CreatedAt) ||
 		f.Queue != "" && f.Queue != g.Queue || f.Partition != "" && f.Partition != g.Partition {
 		return false, err
@@ -244,7 +232,7 @@ func (s *search) scanLog(ctx context.Context, f store.BrowseFilter) (end bool, _
 	if s.text == nil && s.messageID == uuid.Nil {
 		onlyID = s.transactionID
 	}
-	segments, next, err := s.api.Search.SearchSegments(ctx, s.tenant, f, onlyID, s.At)
+	segments, next, err := s.api.DB.SearchSegments(ctx, s.tenant, f, onlyID, s.At)
 	if err != nil {
 		return false, err
 	}

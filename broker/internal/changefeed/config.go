@@ -9,11 +9,6 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 )
 
-// TxStore runs this package's own SQL.
-type TxStore interface {
-	InTx(ctx context.Context, op string, f func(pgx.Tx) error) error
-}
-
 // ConfigChange describes what changed between two configuration versions.
 type ConfigChange struct {
 	From, To int64
@@ -38,12 +33,10 @@ func (f *Feed) followConfig(ctx context.Context, version int64) int64 {
 		return version
 	}
 	change := ConfigChange{To: version, All: true}
-	if f.deps.Tx != nil {
-		if logged, shards, err := readConfigLog(ctx, f.deps.Tx, f.config.shards); err == nil {
-			change, f.config.shards = logged, shards
-		} else if ctx.Err() == nil {
-			f.deps.Log.Warn("cannot read the configuration log; expiring the cached queues of all tenants", "err", err)
-		}
+	if logged, shards, err := readConfigLog(ctx, f.deps.DB, f.config.shards); err == nil {
+		change, f.config.shards = logged, shards
+	} else if ctx.Err() == nil {
+		f.deps.Log.Warn("cannot read the configuration log; expiring the cached queues of all tenants", "err", err)
 	}
 	change.From, f.config.version = f.config.version, change.To
 	f.deps.OnConfigChange(change)
@@ -51,7 +44,7 @@ func (f *Feed) followConfig(ctx context.Context, version int64) int64 {
 }
 
 // readConfigLog returns the changes after the given shard versions, without From, and the current shard versions.
-func readConfigLog(ctx context.Context, db TxStore, since []int64) (c ConfigChange, shards []int64, err error) {
+func readConfigLog(ctx context.Context, db Store, since []int64) (c ConfigChange, shards []int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	err = db.InTx(ctx, "read configuration log", func(tx pgx.Tx) error {

@@ -36,7 +36,7 @@ var (
 
 // Deps connects a Guard to its broker.
 type Deps struct {
-	InTx         func(ctx context.Context, op string, f func(pgx.Tx) error) error // nil: every token is accepted
+	InTx         func(ctx context.Context, op string, f func(pgx.Tx) error) error
 	DatabaseLost func() bool
 	Log          *slog.Logger
 	Registry     prometheus.Registerer
@@ -75,10 +75,10 @@ func New(deps Deps) *Guard {
 	}
 }
 
-// Check refuses a request whose token names another control database. A token without a lineage passes: it is an operator's,
-// or from an older release. So does a push before the record could be read, so that the broker can spool it.
+// Check refuses a request whose token names another control database. A token without a lineage passes, because it is an
+// operator's. So does a push before the record could be read, so that the broker can spool it.
 func (g *Guard) Check(claim string, push bool) error {
-	if owner, _ := g.owner.Load().(string); claim == "" || g.deps.InTx == nil || lineage.IDOf(claim) == owner {
+	if owner, _ := g.owner.Load().(string); claim == "" || lineage.IDOf(claim) == owner {
 		return nil
 	}
 	switch verdict := g.await(claim, lineage.Running, holdTime); {
@@ -92,7 +92,7 @@ func (g *Guard) Check(claim string, push bool) error {
 
 // Announce records that a gateway or command with this lineage is running.
 func (g *Guard) Announce(claim string, reason lineage.Reason) lineage.Verdict {
-	if claim == "" || g.deps.InTx == nil {
+	if claim == "" {
 		return lineage.Unknown
 	}
 	return g.await(claim, reason, announceHold)

@@ -1,12 +1,10 @@
 package dedup
 
 import (
-	"context"
 	"time"
 )
 
-// Page limits one call of Store.Sidecar. It is in the context because applications wrap that method; ADR 0072 says why it cannot be
-// a parameter. A store that ignores it reads everything, which is slower but correct.
+// Page limits one call of Store.Sidecar.
 type Page struct {
 	Offsets     int64         // read the rows that start within this many offsets
 	ExactWindow bool          // read nothing from before the window
@@ -16,19 +14,4 @@ type Page struct {
 
 	Remaining int64 // set by the store: the partition's offsets after the returned watermark
 	Indexed   bool  // set by the store: SkipIndexed has applied
-}
-
-type pageKey struct{}
-
-// WithPage returns a context for reading one page.
-func WithPage(ctx context.Context, p *Page) context.Context {
-	return context.WithValue(ctx, pageKey{}, p)
-}
-
-// PageOf returns the page that WithPage has set, or one without limits.
-func PageOf(ctx context.Context) *Page {
-	if p, ok := ctx.Value(pageKey{}).(*Page); ok {
-		return p
-	}
-	return &Page{Offsets: 1 << 60}
 }

@@ -106,7 +106,8 @@ func (w *world) lookUp(ids ...dedup.ID) (all [][]dedup.Offsets) {
 	for _, id := range ids {
 		l.Fingerprints = id.AppendFingerprints(l.Fingerprints)
 	}
-	_, err := w.db.Sidecar(dedup.WithPage(w.Context(), &dedup.Page{Lookup: l}), w.part.ID, time.Hour, -1, nil)
+	read := store.SidecarRead{Tenant: w.part.Tenant, Partition: w.part.ID, Window: time.Hour, After: -1, Page: &dedup.Page{Lookup: l}}
+	_, err := w.db.Sidecar(w.Context(), read, nil)
 	w.must(err)
 	for _, id := range ids {
 		candidates, _ := l.Candidates(id.AppendFingerprints(nil), dedup.Offsets{To: w.next - 1})

@@ -43,11 +43,7 @@ type Store interface {
 	RenewRedrive(ctx context.Context, r *store.Redrive) (held bool, err error)
 	ReleaseRedrive(ctx context.Context, r *store.Redrive) error
 	FinishRedrive(ctx context.Context, r *store.Redrive, state store.RedriveState, reason string) error
-	Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error)
-}
-
-// HeadStore holds the methods that cannot be in Store, which is part of the exported broker.Store.
-type HeadStore interface {
+	Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error)
 	MessageAt(ctx context.Context, l *store.BrowseLane, offset int64) (*store.StoredMessage, error)
 	DeleteLetter(ctx context.Context, tenant, partition uuid.UUID, transactionID, group string, id uuid.UUID) (deleted int64, err error)
 	ForceDeadLetterHead(ctx context.Context, tenant uuid.UUID, m *store.StoredMessage, group, reason string) (store.HeadVerdict, error)
@@ -56,7 +52,6 @@ type HeadStore interface {
 // API serves the routes of this package.
 type API struct {
 	DB         Store
-	Heads      HeadStore // nil: no dead-lettering by offset or by force, and no deletion by id
 	Log        *slog.Logger
 	Names      *cache.Names
 	Provisions *batch.Provisioner

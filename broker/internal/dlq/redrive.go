@@ -70,7 +70,7 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 	return replyRedrive(x, fasthttp.StatusAccepted, started)
 }
 
-// billingOf reads wire.HeaderRedrive. Gateways of the previous release send none, and bill a redrive at its start.
+// billingOf reads wire.HeaderRedrive. A gateway without a usage journal sends none, and bills a redrive at its start.
 func billingOf(x *httpapi.Exchange) (key *uuid.UUID, allowance int) {
 	text, number, _ := strings.Cut(string(x.Ctx.Request.Header.Peek(wire.HeaderRedrive)), " ")
 	id, idErr := uuid.Parse(text)

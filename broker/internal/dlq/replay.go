@@ -175,7 +175,8 @@ func (api *API) scanDuplicates(ctx context.Context, to store.Partition, letters 
 	}
 	ctx, cancel := context.WithTimeout(ctx, dedupScanTimeout)
 	defer cancel()
-	verified, err = api.DB.Sidecar(ctx, to.ID, to.DedupWindow, -1, func(row store.SidecarRow) {
+	read := store.SidecarRead{Tenant: to.Tenant, Partition: to.ID, Window: to.DedupWindow, After: -1}
+	verified, err = api.DB.Sidecar(ctx, read, func(row store.SidecarRow) {
 		for h := row.Hashes; len(h) >= 16; h = h[16:] {
 			if id, ok := wanted[store.Hash(h[:16])]; ok {
 				if seen == nil {

@@ -64,7 +64,9 @@ type pendingRenewal struct {
 	result lease.Result // final once done is closed
 }
 
-// Extend is a lease.ExtendFunc for a request that arrived at l.Arrived. l.Group must be set if partitions are given.
+// Extend renews the parts of a lease that were live at l.Arrived, and returns their number and the earliest new expiry. It looks on
+// the given partitions, which need l.Group, or wherever the lease is if there are none. It never shortens a lease. Zero seconds mean
+// the larger of a minute and the queue's lease time.
 func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64) (renewed int, earliest time.Time, err error) {
 	held, err := e.locate(l, partitions)
 	if err != nil {

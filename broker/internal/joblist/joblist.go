@@ -39,7 +39,7 @@ type Job struct {
 type DelayedPosition struct {
 	Queue     string
 	DeliverAt time.Time
-	Arrival   *time.Time // orders jobs with the same time; nil in a cursor of 0.6.0
+	Arrival   *time.Time // orders jobs with the same time; nil before the first page
 	Key       string
 }
 

@@ -3,22 +3,13 @@ package manage
 import (
 	"context"
 
-	"github.com/google/uuid"
-
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
-// MeterStore reads and confirms the usage that only billing needs.
-type MeterStore interface {
-	KVBytes(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]int64, error)
-	UnbilledRedrives(ctx context.Context, tenants []uuid.UUID) ([]wire.RedriveUsage, error)
-	ConfirmRedrive(ctx context.Context, r *wire.RedriveUsage) error
-}
-
 // meterTenants records what the gateway has billed, and responds with the tenants' usage and with what only billing needs.
-func meterTenants(ctx context.Context, x *httpapi.Exchange, db MeterStore, req *wire.MeterQuestion, used []store.Usage) error {
+func meterTenants(ctx context.Context, x *httpapi.Exchange, db Store, req *wire.MeterQuestion, used []store.Usage) error {
 	for i := range req.Billed {
 		if err := db.ConfirmRedrive(ctx, &req.Billed[i]); err != nil {
 			return err

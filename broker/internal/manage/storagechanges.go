@@ -22,7 +22,7 @@ const sqlStorageChanges = `
 	LATERAL (SELECT server_start = $1 AND $2::bigint BETWEEN oldest - 1000000000 AND oldest AS valid) v`
 
 // listStorageChanges responds with the tenants whose storage may have changed since a cursor. One read, no lock.
-func listStorageChanges(ctx context.Context, x *httpapi.Exchange, db TxStore, since usagewire.Cursor) error {
+func listStorageChanges(ctx context.Context, x *httpapi.Exchange, db Store, since usagewire.Cursor) error {
 	var resp usagewire.Changes
 	err := db.InTx(ctx, "list storage changes", func(tx pgx.Tx) error {
 		return tx.QueryRow(ctx, sqlStorageChanges, since.ServerStart, max(0, since.Transaction), maxUsageTenants+1).

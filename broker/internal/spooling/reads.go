@@ -2,12 +2,10 @@ package spooling
 
 import (
 	"context"
-	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/fuse"
-	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -20,11 +18,10 @@ type watcher struct {
 	s *Spool
 }
 
-func (w watcher) Sidecar(ctx context.Context, id int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error) {
-	tenant, _ := dbwork.Tenant(ctx)
-	w.s.addReads(tenant, 1)
-	defer w.s.addReads(tenant, -1)
-	return w.Pusher.Sidecar(ctx, id, window, after, each)
+func (w watcher) Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error) {
+	w.s.addReads(read.Tenant, 1)
+	defer w.s.addReads(read.Tenant, -1)
+	return w.Pusher.Sidecar(ctx, read, each)
 }
 
 func (s *Spool) addReads(tenant uuid.UUID, n int) {

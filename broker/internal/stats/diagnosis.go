@@ -1,21 +1,11 @@
 package stats
 
 import (
-	"context"
-
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
-
-// DiagnosisStore holds the methods that cannot be in Store, which is part of the exported broker.Store.
-type DiagnosisStore interface {
-	BlockedPartitions(ctx context.Context, tenant uuid.UUID, queue, group string, limit int) (wire.BlockedPartitions, error)
-	BacklogHistory(ctx context.Context, tenant, queue uuid.UUID, span store.Span) ([]wire.BacklogPoint, error)
-	TimerQueues(ctx context.Context, tenant uuid.UUID) ([]wire.TimerQueue, error)
-}
 
 func (api *API) blockedPartitions(x *httpapi.Exchange) error {
 	args := x.Args("queue", "consumerGroup", "limit")
@@ -25,7 +15,7 @@ func (api *API) blockedPartitions(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	list, err := api.Diagnosis.BlockedPartitions(ctx, x.Caller.Tenant, queue, group, limit)
+	list, err := api.DB.BlockedPartitions(ctx, x.Caller.Tenant, queue, group, limit)
 	if err != nil {
 		return err
 	}
@@ -53,7 +43,7 @@ func (api *API) backlogHistory(x *httpapi.Exchange) error {
 		}
 		queue = q.UID
 	}
-	points, err := api.Diagnosis.BacklogHistory(ctx, x.Caller.Tenant, queue, span)
+	points, err := api.DB.BacklogHistory(ctx, x.Caller.Tenant, queue, span)
 	if err != nil {
 		return err
 	}
@@ -63,7 +53,7 @@ func (api *API) backlogHistory(x *httpapi.Exchange) error {
 func (api *API) timerQueues(x *httpapi.Exchange) error {
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	queues, err := api.Diagnosis.TimerQueues(ctx, x.Caller.Tenant)
+	queues, err := api.DB.TimerQueues(ctx, x.Caller.Tenant)
 	if err != nil {
 		return err
 	}

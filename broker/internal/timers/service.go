@@ -43,7 +43,7 @@ type Deps struct {
 
 	Waits  *batch.WaitSlots
 	Commit func([]*store.TimerCall, dbwork.LockWait) ([]store.TimerOutcome, error) // DB.ApplyTimers with the broker's timeout
-	InTx   func(ctx context.Context, op string, f func(pgx.Tx) error) error        // nil: shards are not locked
+	InTx   func(ctx context.Context, op string, f func(pgx.Tx) error) error
 
 	Paused       func() store.Paused
 	PushesOpen   func(time.Time) error

@@ -17,9 +17,6 @@ const lockShards = `SELECT ARRAY(SELECT shard FROM unnest($1::integer[]) AS shar
 // The locks only save work: FireTimers checks every timer, so it is safe to fire without them or after losing them. They have a
 // transaction of their own, which holds no row, so a broker that hangs in it delays no request.
 func (s *Service) withFreeShards(ctx context.Context, shards []int32, fire func(context.Context, []int32) error) (fired bool, err error) {
-	if s.deps.InTx == nil {
-		return true, fire(ctx, shards)
-	}
 	lockErr := s.deps.InTx(ctx, "lock timer shards", func(tx pgx.Tx) error {
 		var free []int32
 		if err := tx.QueryRow(ctx, lockShards, shards, pollInterval.Milliseconds()).Scan(&free); err != nil || len(free) == 0 {

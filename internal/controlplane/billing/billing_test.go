@@ -341,7 +341,8 @@ func TestDeletedTenantIsBilledAndKeepsItsStatements(t *testing.T) {
 	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", w.tenant)
 	w.setClock(w.date("2040-06-12 00:00"))
 	w.exec("SELECT queengate.delete_tenant($1, true)", w.tenant)
-	w.exec("UPDATE queengate.deleted_tenants SET deleted_at = queengate.billing_clock(); SELECT queengate.roll_up_usage(100, '00000000-0000-0000-0000-000000000000')")
+	w.exec("UPDATE queengate.deleted_tenants SET deleted_at = queengate.billing_clock()")
+	w.exec("SELECT queengate.roll_up_usage(100, '00000000-0000-0000-0000-000000000000')")
 
 	w.closeAt(w.date("2040-07-01 00:04"))
 	w.wantStatements()

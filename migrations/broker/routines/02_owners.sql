@@ -10,7 +10,7 @@ BEGIN
     RETURN (SELECT q.uid FROM queen.queue_row(p_queue) q);
 END $$;
 
--- owns_queue reports whether a queue is the tenant's. A NULL tenant owns every queue; only programs that use the store without a broker pass it.
+-- owns_queue reports whether a queue is the tenant's. A NULL tenant, which only brokers of 0.10.0 can pass, owns every queue.
 CREATE OR REPLACE FUNCTION queen.owns_queue(p_tenant uuid, p_queue bigint) RETURNS boolean
 LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
 BEGIN

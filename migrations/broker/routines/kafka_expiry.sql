@@ -1,7 +1,7 @@
 -- The expiry of unused Kafka groups, which makes room under the plan's limit on consumer groups (grouplimit.sql).
 
 -- record_group_use postpones the expiry of groups. The arrays have an element per use; a NULL queue stands for all of the group's.
--- Brokers since 0.4.0 also write the time in the background, so for an active group this rarely writes. A row without a time
+-- Brokers also write the time in the background, so for an active group this rarely writes. A row without a time
 -- never expires, and stays so. Locks: rows of unregistered_groups; it skips those that another session is writing.
 CREATE OR REPLACE FUNCTION queen.record_group_use(p_tenant uuid[], p_group text[], p_queue bigint[]) RETURNS void
 LANGUAGE plpgsql
@@ -46,7 +46,7 @@ BEGIN
           WHERE q.tenant_id = p_tenant AND k.consumer_group = ANY (v_names) ORDER BY k.partition_id, k.consumer_group FOR UPDATE OF k;
         v_locked := v_locked || v_names;
     END LOOP;
-    DELETE FROM queen.expired_groups e WHERE e.id IN ( -- gateways up to 0.4.0 collect none
+    DELETE FROM queen.expired_groups e WHERE e.id IN ( -- a cell without a gateway collects none
         SELECT o.id FROM queen.expired_groups o WHERE o.expired_at < now() - interval '30 days' FOR UPDATE SKIP LOCKED);
     INSERT INTO queen.expired_groups (tenant, consumer_group, last_used_at)
     SELECT p_tenant, u.consumer_group, max(u.last_poll_at) FROM queen.unregistered_groups u

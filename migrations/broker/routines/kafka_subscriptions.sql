@@ -1,5 +1,5 @@
--- A Kafka group reads a topic from its first join, before it has committed. Triggers record the subscriptions, so that joins
--- through older brokers count too. Rows are written under the lock of their group's row, and deletions skip locked rows.
+-- A Kafka group reads a topic from its first join, before it has committed. Triggers record the subscriptions.
+-- Rows are written under the lock of their group's row, and deletions skip locked rows.
 
 -- subscribed_topics returns the first p_limit topics in a consumer's join metadata, or none if it is malformed. The metadata begins
 -- with a version (2 bytes) and the number of topics (4), and each name with its length (2), all big-endian.

@@ -104,7 +104,7 @@ BEGIN
 END $$;
 
 -- extend_span renews a live lease of the tenant and returns its expiry, or NULL. p_seconds 0 means the larger of 60 and the
--- queue's lease time. Locks: the cursor.
+-- queue's lease time. Only brokers of 0.10.0 have a statement that calls it. Locks: the cursor.
 CREATE OR REPLACE FUNCTION queen.extend_span(p_tenant uuid, p_lease uuid, p_seconds integer) RETURNS timestamptz
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
