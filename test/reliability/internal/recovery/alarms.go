@@ -66,16 +66,12 @@ func (f *firedAlerts) evaluate(metrics string) {
 }
 
 // prepareAlarms creates the recipient of a false email: an owner whose account is scheduled for deletion.
-// It reports false for a release without epochs, which never claims a loss.
-func (r *run) prepareAlarms(ctx context.Context) (bool, error) {
-	if found, err := r.lab.Control().Query(ctx, "SELECT (to_regclass('queengate.epochs') IS NOT NULL)::text"); found != "true" {
-		return false, err
-	}
+func (r *run) prepareAlarms(ctx context.Context) error {
 	t, err := r.lab.NewTenant(ctx, "leaving", &hist.Limits{})
 	if err != nil {
-		return false, err
+		return err
 	}
-	return true, r.lab.Do(ctx, "SELECT queengate.add_owner($1, queengate.create_user($1, 'owner@rel.test')), queengate.schedule_deletion($1, NULL)", t.ID)
+	return r.lab.Do(ctx, "SELECT queengate.add_owner($1, queengate.create_user($1, 'owner@rel.test')), queengate.schedule_deletion($1, NULL)", t.ID)
 }
 
 // countAlarms counts and logs the claims, once a gateway has copied the cell's epochs to the audit log. The load must have stopped.

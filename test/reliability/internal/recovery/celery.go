@@ -4,9 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -17,12 +15,9 @@ const celeryQueue = "celery"
 //go:embed celery_client.py
 var celeryClient string
 
-// celeryCommand returns the command of the Celery client with the SDK at root, or nil if that SDK has no Celery transport.
+// celeryCommand returns the command of the Celery client with the SDK at root.
 func celeryCommand(root, packages string) ([]string, error) {
 	sdk := filepath.Join(root, "sdk/python")
-	if _, err := os.Stat(filepath.Join(sdk, "queengate/celery")); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
 	if _, err := os.Stat(filepath.Join(packages, "celery")); err != nil {
 		return nil, fmt.Errorf("find Celery, which `make bin/celery/.packages` installs: %w", err)
 	}
@@ -31,10 +26,6 @@ func celeryCommand(root, packages string) ([]string, error) {
 
 // startCelery sends tasks with and without acks_late to a worker, until the load stops.
 func (r *run) startCelery(ctx context.Context) error {
-	if r.celeryCommand == nil {
-		r.log.Print("Celery tasks are not measured: the SDK has no Celery transport")
-		return nil
-	}
 	if err := r.configure(ctx, celeryQueue, object{"unordered": true}); err != nil {
 		return err
 	}
@@ -48,9 +39,6 @@ func (r *run) startCelery(ctx context.Context) error {
 
 // sendTasks sends one Celery task with acks_late and one without.
 func (r *run) sendTasks(length time.Duration) {
-	if r.celeryCommand == nil {
-		return
-	}
 	for client, late := range map[string]bool{"early ack": false, "acks_late": true} {
 		task := job{workload: workload{celeryTasks, client}, queue: celeryQueue, partition: defaultPartition, length: length, unconfirmed: true}
 		r.celery.send(object{"job": r.add(task, 1)[0], "seconds": length.Seconds(), "late": late})

@@ -2,9 +2,7 @@ package recovery
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"strconv"
 	"time"
 )
@@ -12,17 +10,8 @@ import (
 // pushDelay is longer than the interval between delayed pushes, so some always become due during a fault.
 const pushDelay = 5 * time.Second
 
-// startDelayed pushes delayed jobs until the load stops, unless the server is too old for them.
-func (r *run) startDelayed(ctx context.Context) error {
-	probe := object{"op": "push", "queue": "probe", "txn": "probe", "payload": []byte("0"), "delayMs": time.Hour.Milliseconds()}
-	err := r.call(ctx, "/timers", object{"operations": []object{probe}}, new(any))
-	if refusal, ok := errors.AsType[*statusError](err); ok && refusal.status == http.StatusBadRequest {
-		r.log.Print("delayed jobs are not measured: ", err)
-		return nil
-	}
-	if err != nil {
-		return err
-	}
+// startDelayed pushes delayed jobs until the load stops.
+func (r *run) startDelayed(ctx context.Context) {
 	for sdk := range r.drivers {
 		r.every(4*time.Second, func() {
 			single := job{workload: workload{delayedJobs, sdk}, queue: sdk, partition: defaultPartition, due: time.Now().Add(pushDelay)}
@@ -33,7 +22,6 @@ func (r *run) startDelayed(ctx context.Context) error {
 			r.load.Go(func() { r.pushDelayed(ctx, list, 5, "runAt", at) })
 		})
 	}
-	return nil
 }
 
 // pushDelayed sends n jobs in one request, with a field that says when they are due. It retries once, because a repeat must be safe.

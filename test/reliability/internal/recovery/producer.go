@@ -17,14 +17,6 @@ const defaultPartition = "Default"
 // payload is what the report reads of a message.
 type payload struct{ ID int }
 
-// statusError is a response that refuses a request.
-type statusError struct {
-	status int
-	body   []byte
-}
-
-func (e *statusError) Error() string { return fmt.Sprintf("status %d: %s", e.status, e.body) }
-
 // call sends one request as a client and decodes its response. A request with a body is a POST.
 func (r *run) call(ctx context.Context, path string, body object, response any) error {
 	method := http.MethodGet
@@ -56,7 +48,7 @@ func (r *run) request(ctx context.Context, key, method, path string, body object
 		return err
 	}
 	if res.StatusCode >= http.StatusMultipleChoices {
-		return fmt.Errorf("%s %s: %w", method, path, &statusError{res.StatusCode, text})
+		return fmt.Errorf("%s %s: status %d: %s", method, path, res.StatusCode, text)
 	}
 	return json.Unmarshal(text, response)
 }

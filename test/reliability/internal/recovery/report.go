@@ -18,7 +18,7 @@ type Result struct {
 	outcomes map[workload]outcome // lacks the workloads that the server does not support
 	waiting  int                  // jobs still in a queue, timer or spool at the end
 	refused  int                  // pushes, if the fault must refuse none
-	alarms   map[alarm]int        // nil if the server is too old to raise any
+	alarms   map[alarm]int        // nil if they could not be counted
 
 	recovered   bool
 	time        time.Duration // from the end of the fault to the last symptom

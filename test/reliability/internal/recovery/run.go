@@ -41,7 +41,7 @@ type run struct {
 
 	firstOffsets map[partition]int64 // of the partitions whose messages do not start at 0
 
-	celeryCommand []string // nil if the SDK is too old
+	celeryCommand []string
 	celery        process
 
 	workerURL     string
@@ -110,8 +110,7 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 		r.processes.Wait()
 		r.http.CloseIdleConnections()
 	}()
-	hasAlarms, err := r.prepareAlarms(ctx)
-	if err != nil {
+	if err := r.prepareAlarms(ctx); err != nil {
 		return nil, err
 	}
 	result, err := r.measure(ctx)
@@ -123,9 +122,7 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *
 	if err := r.countJobs(ctx, result); err != nil {
 		return nil, err
 	}
-	if hasAlarms {
-		result.alarms, err = r.countAlarms(ctx)
-	}
+	result.alarms, err = r.countAlarms(ctx)
 	return result, err
 }
 
@@ -148,7 +145,8 @@ func (r *run) startLoad(ctx context.Context) error {
 		r.produce(ctx, sdk, 4, time.Second)
 		r.produceOrdered(ctx, sdk)
 	}
-	if err := errors.Join(r.startDelayed(ctx), r.startKafka(ctx), r.startCelery(ctx)); err != nil {
+	r.startDelayed(ctx)
+	if err := errors.Join(r.startKafka(ctx), r.startCelery(ctx)); err != nil {
 		return err
 	}
 	r.monitor(ctx)
