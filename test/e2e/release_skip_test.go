@@ -46,7 +46,7 @@ func TestReleasesUpgradeByStopMigrateAndStart(t *testing.T) {
 		gateway, broker := s.Gateways[0], s.Brokers[0]
 		api := jsonClient("http://"+gateway.Addr, http.DefaultClient, s.Cells[0].Key)
 		api.Push(t, items("q", "p", "before", 2))
-		api.Pop(t, "q", "wait=true&batch=1&autoAck=true")
+		api.Pop(t, "q?wait=true&batch=1&autoAck=true")
 		migrate := func(binary string) string {
 			s.Binary = binary
 			out, _ := s.Command("migrate").CombinedOutput() // the output has the error
@@ -82,7 +82,7 @@ func TestReleasesUpgradeByStopMigrateAndStart(t *testing.T) {
 		s.Start(t)
 		api.Push(t, items("q", "p", "after", 1))
 		for _, want := range []string{"before-1", "refused-0", "after-0"} {
-			got := api.Pop(t, "q", "wait=true&batch=1&autoAck=true").Messages
+			got := api.Pop(t, "q?wait=true&batch=1&autoAck=true").Messages
 			if len(got) != 1 || got[0].TransactionID != want {
 				t.Fatalf("got %+v, want %s", got, want)
 			}
