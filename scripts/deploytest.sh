@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 cache=${QUEENGATE_TEST_CACHE:-/var/cache/queengate-test}
 read -r _ previous < <(tail -n 1 scripts/releases.txt)
-# The last release whose Compose stack has no storage key. TestContainersUpgrade starts from it.
+# The last release whose Compose stack has no storage key.
 keyless=97016f5
 # The last release without a Debian package, whose chart runs gateways as a Deployment.
 unpackaged=528cc83
@@ -69,6 +69,7 @@ static_release() {
 
 cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd docker-compose
 cached postgresql-17 conda postgresql=17.10
+cached "$previous-static" static_release "$previous"
 cached $keyless-static static_release $keyless
 CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
 make --no-print-directory dashboard manual sdk-packages
@@ -80,7 +81,8 @@ if [ -z "${QUEENGATE_TEST_ENGINE:-}" ]; then
 	! docker info >/dev/null 2>&1 || QUEENGATE_TEST_ENGINE=docker
 fi
 echo "container engine: $QUEENGATE_TEST_ENGINE" >&2
-export QUEENGATE_TEST_ENGINE QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS_STATIC=$cache/$keyless-static
+export QUEENGATE_TEST_ENGINE QUEENGATE_TEST_CACHE=$cache
+export QUEENGATE_TEST_PREVIOUS_STATIC=$cache/$previous-static QUEENGATE_TEST_KEYLESS_STATIC=$cache/$keyless-static
 export PATH=$PATH:$cache/kubernetes/bin
 # Podman leaves its empty parent cgroups behind.
 podman_cgroups() { find /sys/fs/cgroup -depth -type d -path '*/libpod_parent*' "$@"; }
@@ -96,7 +98,7 @@ cached debian debian
 cached mirror mirror
 # pg_upgrade needs a new version that is no older than the old one, which Debian's security updates do not guarantee.
 cached postgresql-15 conda postgresql=15.18
-cached $previous release $previous
+cached "$previous" release "$previous"
 cached $unpackaged release $unpackaged
 
 export QUEENGATE_TEST_PREVIOUS=$cache/$previous QUEENGATE_TEST_UNPACKAGED=$cache/$unpackaged

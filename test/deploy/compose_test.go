@@ -166,11 +166,8 @@ func downAndUp(t *testing.T, e *engine) {
 // TestContainersUpgrade sets a stack with HTTPS up from the previous release's files and manual.
 func TestContainersUpgrade(t *testing.T) {
 	e := startEngine(t)
-	setup := blocksOf(t, read(t, previousStatic+"/docs/operations/deploying.md"), "Compose: one machine", "shell")
-	e.saveCredentials(t, e.run(t, `check_out "$PREVIOUS"`, setup[0], setup[1], "start_pebble", setup[2]))
-	e.run(t, "await_certificates; push one")
-	out := e.run(t, `start_traffic; check_out "$SOURCE"`, inCompose, blocks(t, "deploying.md", "HTTPS and Kafka")[0],
-		"cd ../..", commands(t, "upgrading.md", "With Compose"), `
+	e.setUpRelease(t, previousStatic, "sh")
+	out := e.run(t, `start_traffic; check_out "$SOURCE"`, commands(t, "upgrading.md", "With Compose"), `
 		# Under podman, compose run --rm succeeds even if the command fails.
 		# prints: gateway schema is up to date
 		stop_traffic; none_refused
@@ -180,6 +177,25 @@ func TestContainersUpgrade(t *testing.T) {
 		everywhere messages one
 		log_in https://mq.example.com you@example.com`)
 	t.Log(regexp.MustCompile(`traffic: .*`).FindString(out))
+}
+
+// setUpRelease starts a stack with HTTPS from a release's files and manual, whose commands are in blocks of this language.
+func (e *engine) setUpRelease(t *testing.T, tree, language string) {
+	t.Helper()
+	setup := blocksOf(t, read(t, tree+"/docs/operations/deploying.md"), "Compose: one machine", language)
+	e.saveCredentials(t, e.run(t, "check_out "+tree, setup[0], setup[1], "start_pebble", setup[2]))
+	e.run(t, "await_certificates; push one")
+}
+
+func TestContainersUpgradeFromAnOlderRelease(t *testing.T) {
+	e := startEngine(t)
+	e.setUpRelease(t, keylessStatic, "shell")
+	e.run(t, inCompose, blocks(t, "upgrading.md", "From an older release")[1])
+	e.run(t, `check_out "$SOURCE"`, inCompose, blocks(t, "deploying.md", "HTTPS and Kafka")[0],
+		"cd ../..", commands(t, "upgrading.md", "With Compose"), `
+		# prints: gateway schema is up to date
+		everywhere retry messages one
+		log_in https://mq.example.com you@example.com`)
 	// This stack has no storage key yet, so its certificates depend on the cell key.
 	e.run(t, inCompose, `must_fail grep . secrets/acme.storage_keys
 		./secrets.sh rotate cell.key

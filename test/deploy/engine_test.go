@@ -16,8 +16,11 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// previousStatic is the previous release's source tree, with its static programs in bin/stage.
-var previousStatic = os.Getenv("QUEENGATE_TEST_PREVIOUS_STATIC")
+// These are source trees, with their static programs in bin/stage.
+var (
+	previousStatic = os.Getenv("QUEENGATE_TEST_PREVIOUS_STATIC")
+	keylessStatic  = os.Getenv("QUEENGATE_TEST_KEYLESS_STATIC") // the last release whose Compose stack has no storage key
+)
 
 // engine runs containers: this machine's Docker, or a podman of one test. Tests that use Docker share its ports, so they
 // run one at a time.
@@ -56,7 +59,7 @@ func newEngine(t *testing.T) *engine {
 		t.Fatal(err)
 	}
 	// A project name of its own keeps the test away from a real installation's containers and volumes.
-	return &engine{dir: dir, env: append(os.Environ(), "WORK="+dir, "SOURCE="+source, "PREVIOUS="+previousStatic,
+	return &engine{dir: dir, env: append(os.Environ(), "WORK="+dir, "SOURCE="+source,
 		"COMPOSE_PROJECT_NAME="+filepath.Base(dir), "COMPOSE_PROGRESS=plain")}
 }
 

@@ -118,6 +118,14 @@ func TestHelm(t *testing.T) {
 			upgrade
 			test -z "$(kubectl get deployment $release-gateway --ignore-not-found)"`, release, unpackaged, flag))
 	}
+
+	// No controller runs here that would finish a foreground deletion.
+	stop := strings.Replace(blocks(t, "upgrading.md", "From an older release")[2], "foreground", "background", 1)
+	run("upgrade from an older release", fmt.Sprintf(`helm install older %s/$chart
+		%s
+		test -z "$(kubectl get statefulsets,deployments -o name | grep older-)"
+		helm upgrade older $chart
+		kubectl get statefulset older-gateway older-broker`, unpackaged, strings.Replace(stop, "=queengate", "=older", 1)))
 }
 
 // Compose resolves its files without a Docker engine.

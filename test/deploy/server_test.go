@@ -223,6 +223,7 @@ func TestSwitchToThePackage(t *testing.T) {
 	onHost(t, fmt.Sprintf("cp %s/dist/*.tar.gz %s/root/", unpackaged, m.root))
 	m.run(t, append(blocksOf(t, read(t, unpackaged+"/docs/operations/first-server.md"), "Your first server", "shell"), saveKey, "push one")...)
 	m.run(t, `before=$(settings | grep -v 'service$')`,
+		blocks(t, "upgrading.md", "From an older release")[0],
 		commands(t, "installing.md", "Switch to the package"), commands(t, "upgrading.md", "With the Debian package"), `
 		test "$before" = "$(settings)"
 		for unit in broker gateway; do test "$(readlink /proc/$(systemctl show -P MainPID queengate-$unit@1)/exe)" = /usr/bin/queengate; done
