@@ -3,12 +3,17 @@ package proxy
 import (
 	"bytes"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
+	"weak"
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/edge"
+	"github.com/queengate/queengate/wire"
 )
 
 // acmeChallengePath must stay reachable over plain HTTP: the host may have no certificate yet.
@@ -60,4 +65,79 @@ func (g *Gateway) serveRedirect(ctx *fasthttp.RequestCtx, c *clientConn) {
 	}
 	ctx.Response.Header.Set(fasthttp.HeaderLocation, location)
 	g.respondEmpty(ctx, c, fasthttp.StatusPermanentRedirect)
+}
+
+// exposedHeaders are the response headers that a page on an allowed origin may read.
+var exposedHeaders = strings.Join([]string{
+	wire.HeaderRequestID, wire.HeaderRetryAfter, wire.HeaderRateLimit, wire.HeaderRateLimitPolicy, wire.HeaderDegraded,
+	wire.HeaderLimitName, wire.HeaderLimitLimit, wire.HeaderLimitRemaining, wire.HeaderLimitReset, wire.HeaderLimitMode,
+	fasthttp.HeaderAge, wire.HeaderWarning, wire.HeaderDegradedReason, fasthttp.HeaderLink, headerDelayed,
+}, ", ")
+
+// corsPolicy decides which browser origins may read responses. Safe for concurrent use.
+type corsPolicy struct {
+	book    Book
+	origins atomic.Pointer[originIndex]
+}
+
+// originIndex holds the CORS origins of all clusters of one snapshot.
+type originIndex struct {
+	snapshot weak.Pointer[plans.Snapshot] // a replaced one must not stay in memory
+	origins  map[string]bool
+}
+
+// allowsOrigin reports whether the request's origin may read the response. On a shared host the cluster is unknown
+// until the credential is verified, and a preflight has none: until then any cluster's origin is allowed.
+func (p *corsPolicy) allowsOrigin(ex *exchange) bool {
+	cluster := ex.cluster
+	if cluster == nil && !ex.target.shared {
+		cluster = ex.target.cluster
+	}
+	if cluster != nil {
+		return slices.Contains(cluster.CORSOrigins, ex.headers.Origin) || slices.Contains(cluster.CORSOrigins, "*")
+	}
+	if !ex.target.shared {
+		return false
+	}
+	index := p.origins.Load()
+	if snap := p.book.Snapshot(); index == nil || index.snapshot.Value() != snap {
+		index = &originIndex{snapshot: weak.Make(snap), origins: map[string]bool{}}
+		for _, c := range snap.Clusters() {
+			for _, origin := range c.CORSOrigins {
+				index.origins[origin] = true
+			}
+		}
+		p.origins.Store(index)
+	}
+	return index.origins[ex.headers.Origin] || index.origins["*"]
+}
+
+func isPreflight(h *fasthttp.RequestHeader, ex *exchange) bool {
+	return ex.headers.Origin != "" && h.IsOptions() && len(h.Peek(fasthttp.HeaderAccessControlRequestMethod)) > 0
+}
+
+// servePreflight answers a CORS preflight. An unknown cluster looks like one that does not allow the origin.
+func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
+	if !g.cors.allowsOrigin(&c.ex) {
+		g.refuse(ctx, c, wire.Errorf(wire.Forbidden, "the origin is not allowed: add it to the cluster's cors_origins"))
+		return
+	}
+	h := &ctx.Response.Header
+	h.Set(fasthttp.HeaderAccessControlAllowMethods, "GET, POST, PUT, PATCH, DELETE")
+	// Any header may be sent, because only known ones reach a broker.
+	h.SetBytesV(fasthttp.HeaderAccessControlAllowHeaders, ctx.Request.Header.Peek(fasthttp.HeaderAccessControlRequestHeaders))
+	h.Set(fasthttp.HeaderAccessControlMaxAge, "600")
+	g.respondEmpty(ctx, c, fasthttp.StatusNoContent)
+}
+
+// setCORSHeaders lets an allowed origin read the response. Cookies are never allowed.
+func (p *corsPolicy) setCORSHeaders(h *fasthttp.ResponseHeader, ex *exchange) {
+	if ex.headers.Origin == "" || ex.mount != nil {
+		return
+	}
+	h.Set(fasthttp.HeaderVary, fasthttp.HeaderOrigin)
+	if p.allowsOrigin(ex) {
+		h.Set(fasthttp.HeaderAccessControlAllowOrigin, ex.headers.Origin)
+		h.Set(fasthttp.HeaderAccessControlExposeHeaders, exposedHeaders)
+	}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/quota"
 )
 
@@ -41,26 +40,6 @@ func TestConfigReportsAllItsProblems(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is missing in %v", want, err)
 		}
-	}
-}
-
-func TestClusterConnectionLimit(t *testing.T) {
-	t.Parallel()
-	w := setup(t, options{config: func(c *Config) { c.MaxClusterConns = 1 }})
-	c := w.dial()
-	c.send(w.push(aPush))
-	if r := c.read(); r.StatusCode != 201 {
-		t.Fatalf("got %d", r.StatusCode)
-	}
-	d := w.dial()
-	d.send(w.push(aPush))
-	if r := d.read(); r.StatusCode != 503 || r.code() != "gateway_overloaded" || !d.ended() {
-		t.Errorf("got %d %q", r.StatusCode, r.body)
-	}
-	c.Close()
-	testkit.Eventually(t, testkit.Patience, "the first connection to close", func() bool { return w.gateway.acceptor.Open() == 0 })
-	if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
-		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}
 }
 

@@ -1,19 +1,23 @@
 package proxy
 
 import (
+	"context"
 	"encoding/json"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/controlplane/audit"
 	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/internal/controlplane/refusals"
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -136,4 +140,65 @@ func (rec *recorder) countShadowed(ex *exchange, names string) {
 			ex.report = quota.Report{Name: name, Limit: float64(*limit), Mode: plans.Shadow, Shadowed: true}
 		}
 	}
+}
+
+// MeterTo makes the gateway count usage in a journal. Call it before Run.
+func (g *Gateway) MeterTo(j *meter.Journal) { g.biller.Journal = j }
+
+var operationsByCost = [...]string{
+	wire.CostMessages: "push", wire.CostDelivery: "delivery", wire.CostSettle: "ack", wire.CostMixed: "txn",
+	wire.CostReplay: "replay", wire.CostConfigure: "configure",
+}
+
+// operation names the kind of a route in usage reports.
+func operation(r *wire.Route) string {
+	switch {
+	case r.Feature() != "":
+		return string(r.Feature())
+	case fetches(r):
+		return "delivery"
+	case r.Cost != wire.CostRequest:
+		return operationsByCost[r.Cost]
+	case r.Class == wire.ClassRead || r.Method == fasthttp.MethodGet || r.Kafka() && r.Flow() == wire.FlowRead:
+		return "read"
+	}
+	return "configure"
+}
+
+// meter charges u to the cluster, key and operation of an exchange. It runs before the response is written, so a client
+// never has a response that a kill of the gateway could leave uncounted.
+func (g *Gateway) meter(ex *exchange, u meter.Usage) {
+	if g.biller.Journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() || ex.hasScopedToken() {
+		return
+	}
+	u.Cluster, u.Op = ex.cluster.ID, operation(ex.route)
+	if key := ex.principal.Key; key != nil {
+		u.Key = key.ID
+	}
+	g.biller.Journal.Add(&u)
+}
+
+// meterResponse counts a request. A streamed response calls it twice: with its announced size, and with what was sent.
+func (g *Gateway) meterResponse(ex *exchange, status, bytesOut int, now time.Time) {
+	u := meter.Usage{At: now, BytesOut: int64(max(0, bytesOut-ex.meteredBytes))}
+	if !ex.metered {
+		u.Requests, u.BytesIn = 1, int64(ex.bytesIn)
+		if ex.refused || isRefusal(status) {
+			u = meter.Usage{At: now, Refusals: 1}
+		}
+	}
+	ex.metered, ex.meteredBytes = true, bytesOut
+	g.meter(ex, u)
+}
+
+// isRefusal reports whether a status is an error other than a missing queue or key.
+func isRefusal(status int) bool {
+	return status >= fasthttp.StatusBadRequest && status != fasthttp.StatusNotFound && status != httpkit.StatusClientClosed
+}
+
+// MeterStorage samples the retained bytes and KV bytes of all clusters, or of those that used this gateway in the last minute.
+// Of the latter, one that only polls or reads is sampled once in each minute, and again if its storage changes.
+// It also bills their redrives, and reports the cells' epochs and expired groups. A cell that does not respond gives no sample.
+func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
+	g.biller.SampleStorage(ctx, all, time.Now())
 }

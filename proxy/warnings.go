@@ -28,3 +28,41 @@ func (ex *exchange) addBrokerWarnings(a *upstream.Response) {
 		ex.parser.Warn(wire.ParseWarnings(string(value))...)
 	}
 }
+
+// Links to the manual are paths, which clients resolve against the address that they used: the Host header is untrusted.
+// Only a gateway with a mount at manualPath adds them.
+const (
+	manualPath   = "/docs/"
+	docsMember   = `,"docs":"/docs/reference/errors#`
+	warningsLink = `</docs/reference/warnings>; rel="help"`
+)
+
+var codeMember = []byte(`,"code":"`)
+
+// linkError adds the member "docs" to an error body, whether the gateway, a broker or a mount wrote it. It edits the
+// response's pooled buffer, so that a flood of refusals allocates nothing for it.
+func (g *Gateway) linkError(r *fasthttp.Response) {
+	if !g.servesManual || r.StatusCode() < fasthttp.StatusBadRequest {
+		return
+	}
+	body := r.Body()
+	object := bytes.TrimSuffix(body, []byte{'\n'})
+	// The last match is the error's own code: wire.Error.AppendJSON puts a route's members, which may hold user data, first.
+	at := bytes.LastIndex(object, codeMember)
+	if at < 0 || object[len(object)-1] != '}' {
+		return
+	}
+	code, _, _ := bytes.Cut(object[at+len(codeMember):], []byte{'"'})
+	if wire.Code(code).Text() == "" {
+		return
+	}
+	end := "\"}\n"[:2+len(body)-len(object)]
+	r.SwapBody(append(append(append(object[:len(object)-1], docsMember...), code...), end...))
+}
+
+// linkWarnings adds a Link header to a response that has warnings.
+func (g *Gateway) linkWarnings(h *fasthttp.ResponseHeader, ex *exchange) {
+	if g.servesManual && len(ex.parser.Warnings()) > 0 {
+		h.Set(fasthttp.HeaderLink, warningsLink)
+	}
+}

@@ -34,7 +34,7 @@ const (
 	renewAfter = 20 * time.Second
 )
 
-// Cells is what a Wiper asks of the brokers; *proxy.Cells is one.
+// Cells is what a Wiper asks of the brokers; *cells.Client is one.
 type Cells interface {
 	// Retained returns the raw payload bytes that the cluster's cell holds of it.
 	Retained(ctx context.Context, c *plans.Cluster) (bytes int64, err error)

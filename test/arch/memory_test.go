@@ -57,7 +57,7 @@ var borrowedMemory = map[string]string{
 	"internal/netconn.Detach":                   "reads only the body's length",
 
 	"proxy.readBody":     "reads the body into a buffer of the memory budget",
-	"proxy.evaluate":     "lends it until the request is forwarded; the gateway's own routes own it",
+	"proxy.readPayload":  "lends it until serve returns; the gateway's own routes own it",
 	"proxy.serveMount":   "mounted handlers own it",
 	"proxy.drainRefused": "keeps only a hash",
 	"proxy.pollNext":     "discards the body",

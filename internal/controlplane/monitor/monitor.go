@@ -32,7 +32,7 @@ const (
 	cellTimeout     = 10 * time.Second
 )
 
-// Cells sends requests to the brokers. *proxy.Cells implements it, and documents the methods.
+// Cells sends requests to the brokers. *cells.Client implements it, and documents the methods.
 type Cells interface {
 	Read(ctx context.Context, c *plans.Cluster, path string, out any) error
 	Levels(ctx context.Context, cell string, tenants []uuid.UUID, each func(tenant uuid.UUID, limit string, level int64)) error

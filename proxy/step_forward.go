@@ -37,7 +37,7 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 		g.serveSchedules(ctx, c, body)
 	case ex.withoutWait != nil:
 		g.forwardWaitingFetch(ctx, c, body, ask)
-	case g.biller.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
+	case g.biller.Journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
 		g.forwardRedrive(ctx, c, body, ask)
 	default:
 		g.callBroker(ctx, c, body, ask)

@@ -5,9 +5,57 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
+
+// checkHeaders validates the request line and headers, identifies the client and matches the route. It sets ex.local
+// for a request that needs no credential and no broker.
+func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
+	if e = netconn.CheckVersion(rh); e != nil {
+		return e
+	}
+	if ex.headers, e = edge.ParseHeaders(rh.RawHeaders(), rh.IsHTTP11(), g.cfg.MaxHeaders); e != nil {
+		return e
+	}
+	if ex.headers.Origin != "" {
+		ex.target = g.hosts.locate(ex, g.book.Snapshot()) // refusals before authentication need CORS headers too
+	}
+	e = g.acceptor.ApplyForwarded(rh, &ex.client)
+	ex.hsts = g.wantsHSTS(ex)
+	if e != nil {
+		return e
+	}
+	if g.needsRedirect(rh, ex) {
+		ex.local = (*Gateway).serveRedirect
+		return nil
+	}
+	e = g.classify(rh, ex)
+	switch {
+	case ex.mount != nil:
+		ex.local, ex.method, ex.load = (*Gateway).serveMount, string(rh.Method()), &g.mountLoad
+		return g.bodies.checkDeclaredBody(rh, ex)
+	case isPreflight(rh, ex):
+		ex.local = (*Gateway).servePreflight
+		return nil
+	}
+	if g.tracer != nil {
+		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.headers.Traceparent, false)
+	}
+	if e == nil && isPublic(ex.route) {
+		ex.local = (*Gateway).openAPI
+	}
+	return e
+}
+
+// checkConditions refuses conditional headers on a route that would ignore them.
+func (ex *exchange) checkConditions() *wire.Error {
+	if !ex.headers.Conditional {
+		return nil
+	}
+	return ex.route.CheckConditionHeaders()
+}
 
 // classify matches the route and parses its parameters and query. Later steps use only those, never the raw target. A route
 // that is not for clients gets the same response as an unknown path.

@@ -131,3 +131,39 @@ func clusterRef(ref []byte, snap *plans.Snapshot) *plans.Cluster {
 	}
 	return snap.ClusterBySlug(string(bytes.ToLower(ref)))
 }
+
+// countConnection sets ex.load, and counts the connection against the limit of the first cluster served on it.
+func (g *Gateway) countConnection(c *clientConn) *wire.Error {
+	ex := &c.ex
+	ex.span.SetCluster(ex.cluster.Slug)
+	if c.load != nil && c.load.ID == ex.cluster.ID && !c.load.Moved() {
+		ex.load = c.load
+	} else {
+		ex.load = g.loads.Cluster(ex.cluster.ID)
+	}
+	if ex.route != nil && onlyReads(ex.route) {
+		ex.load.TouchRead(ex.start)
+	} else {
+		ex.load.Touch(ex.start)
+	}
+	if c.load == nil {
+		c.load = ex.load
+		if n := c.CountIn(&ex.load.Conns); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
+			return overloaded("the cluster has too many clients on this gateway")
+		}
+	}
+	return nil
+}
+
+// HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.
+func (g *Gateway) HostCluster(host string) (_ *plans.Cluster, shared bool) {
+	var ex exchange
+	ex.headers.Host = []byte(host)
+	at := g.hosts.locate(&ex, g.book.Snapshot())
+	return at.cluster, at.shared
+}
+
+// onlyReads reports whether a route polls or reads, so that it adds nothing to the gate's storage estimate.
+func onlyReads(r *wire.Route) bool {
+	return r.Cost == wire.CostDelivery || r.Class == wire.ClassRead || fetches(r)
+}

@@ -40,6 +40,21 @@ func headCost(r *wire.Route) wire.Cost {
 	return r.Cost
 }
 
+// checkRequestRate refuses a request whose rate is used up. It takes nothing from the plan; admit does. Dashboard reads and
+// scoped tokens have budgets of their own.
+func (g *Gateway) checkRequestRate(ex *exchange) (e *wire.Error) {
+	switch {
+	case ex.dashboardRead():
+		return ex.load.Dashboard.Take(ex.principal.User, ex.start)
+	case ex.hasScopedToken():
+		return ex.load.ScopedTokens.Take(ex.start)
+	}
+	if ex.report, e = g.gate.AskHead(ex.cluster, ex.principal.Key, headCost(ex.route), ex.start); e != nil {
+		endAdmission(ex.span.Child(spanAdmission, tracing.Internal), &ex.report, e)
+	}
+	return e
+}
+
 // drainRefused reads the small body of a request that was refused on its headers, so that the connection can be kept,
 // and returns the refusal to send. A request that was refused for a rate gets a place in the waitlist.
 func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Error {
@@ -69,8 +84,14 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	return e
 }
 
-// admit charges a request to its plan, waiting up to maxDelay for a rate limit. If it reports false, it has responded.
-func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte, maxDelay time.Duration) bool {
+// The errors of a request whose wait for a rate was interrupted. refuse knows both.
+var (
+	errHungUp   = &wire.Error{Code: wire.Internal}
+	errDraining = &wire.Error{Code: wire.Draining, RetryAfter: unavailableRetry, Outcome: wire.OutcomeNone, Close: true}
+)
+
+// admit charges a request to its plan, waiting up to maxDelay for a rate limit.
+func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte, maxDelay time.Duration) *wire.Error {
 	ex := &c.ex
 	ask.Fingerprint = fingerprint(ctx, ex, body)
 	if maxDelay > 0 && (len(body) == 0 || g.budget.MayDelay(ex.load)) {
@@ -86,19 +107,13 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 	ex.recordDemand(ask, e)
 	switch {
 	case interrupted == longpoll.ErrClientGone:
-		g.finishHungUp(ctx, ex)
-	case interrupted == longpoll.ErrDraining && ex.waits():
-		ctx.SetConnectionClose()
-		g.noContent(ctx, c, "")
+		return errHungUp
 	case interrupted == longpoll.ErrDraining:
-		g.refuse(ctx, c, &wire.Error{Code: wire.Draining, RetryAfter: unavailableRetry, Outcome: wire.OutcomeNone, Close: true})
-	case e == nil:
-		return true
-	default:
+		return errDraining
+	case e != nil:
 		g.explainStorage(ex, e)
-		g.refuse(ctx, c, e)
 	}
-	return false
+	return e
 }
 
 // tryAdmit asks the gate for the whole cost at once. A request that may create queues or partitions first loads the

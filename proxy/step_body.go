@@ -110,6 +110,32 @@ var errBodyBudget = overloaded("the gateway's memory for request bodies is used 
 // size says nothing about its cost.
 const largeBody = 256 << 10
 
+// payload is a request's body and its cost.
+type payload struct {
+	buffer *capacity.Buffer
+	body   []byte // in buffer; nil unless the route uses it
+	ask    quota.Ask
+}
+
+func (p *payload) release() {
+	p.buffer.Release()
+	p.buffer, p.body = nil, nil
+}
+
+// readPayload fills p, which the caller releases, also after an error.
+func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payload) (e *wire.Error) {
+	ex := &c.ex
+	p.buffer, p.ask, e = g.bodies.readAndMeasure(ctx, c)
+	if ex.route.GatewayOnly() {
+		p.buffer.Own()
+	}
+	ex.warnOfIgnoredInput(&ctx.Request.Header, p.buffer)
+	if p.buffer != nil && usesBody(ex.route.Op) {
+		p.body, p.ask.BodyBytes = p.buffer.Bytes, int64(len(p.buffer.Bytes))
+	}
+	return e
+}
+
 // readAndMeasure reads, inflates and scans the body. The caller releases it, also after an error.
 func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body *capacity.Buffer, ask quota.Ask, e *wire.Error) {
 	ex := &c.ex
