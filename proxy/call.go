@@ -102,10 +102,10 @@ func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, ask *quota.Ask) {
 			reason = repeatRead
 		case failRead:
 			call.recordFailure(b, progress, err)
-			call.fail(ctx, unanswered(err))
+			call.fail(ctx, noResponseError(err))
 			return
 		case failUnknown:
-			g.lost(ctx, c, err, ask)
+			g.refuseLost(ctx, c, err, ask)
 			return
 		}
 	}
@@ -175,7 +175,7 @@ func (call *brokerCall) recordFailure(b *upstream.Broker, progress upstream.Prog
 // errNoBrokerLeft returns the error for a request that has run out of brokers or attempts.
 func (call *brokerCall) errNoBrokerLeft() *wire.Error {
 	if call.readSent {
-		return unanswered(call.lastErr)
+		return noResponseError(call.lastErr)
 	}
 	e := wire.Wrap(wire.BrokerUnavailable, call.lastErr)
 	e.RetryAfter, e.Detail = unavailableRetry, string(call.pool.DatabaseFault())
@@ -199,14 +199,17 @@ func (call *brokerCall) fail(ctx *fasthttp.RequestCtx, e *wire.Error) {
 
 // retryAfterRejection reports whether b rejected the gateway's key and another broker may accept it. If so, it counts the
 // attempt. A broker checks the key before it does anything, so even a write can be repeated.
-func (call *brokerCall) retryAfterRejection(b *upstream.Broker, a *upstream.Response, key uint64) bool {
-	if a.Status() != fasthttp.StatusUnauthorized || len(call.tried)+1 >= maxBrokerAttempts {
+func (call *brokerCall) retryAfterRejection(b *upstream.Broker, resp *upstream.Response, key uint64) bool {
+	lastAttempt := len(call.tried)+1 >= maxBrokerAttempts
+	if resp.Status() != fasthttp.StatusUnauthorized || lastAttempt {
 		return false
 	}
-	if next := call.nextBroker(key); next == nil || next.RejectsKey() {
+	next := call.nextBroker(key)
+	if next == nil || next.RejectsKey() {
 		return false
 	}
-	call.tried, call.lastErr = append(call.tried, b), b.Rejection()
+	call.tried = append(call.tried, b)
+	call.lastErr = b.Rejection()
 	return true
 }
 
@@ -214,27 +217,31 @@ func (call *brokerCall) retryAfterRejection(b *upstream.Broker, a *upstream.Resp
 // move, and stays below the 30 seconds after which many clients give up.
 const maxMoveWait = 25 * time.Second
 
-// refusedForMove reports a response by which a broker refuses a cluster that is paused or has left its cell.
-func refusedForMove(a *upstream.Response) bool {
-	return a.Status() == fasthttp.StatusServiceUnavailable && codeOfResponse(a.Status(), a.Peek()) == wire.ClusterMoving
+// refusedForMove reports whether a broker refuses a cluster that is paused for a move or has left its cell.
+func refusedForMove(resp *upstream.Response) bool {
+	status := resp.Status()
+	return status == fasthttp.StatusServiceUnavailable && codeOfResponse(status, resp.Peek()) == wire.ClusterMoving
 }
 
-// movePause returns how long to wait before such a request is sent again.
+// movePause returns how long to wait before a request that was refused for a move is sent again.
 func (ex *exchange) movePause() time.Duration {
-	return min(max(time.Since(ex.start)/8, 20*time.Millisecond), 250*time.Millisecond)
+	const shortest, longest = 20 * time.Millisecond, 250 * time.Millisecond
+	pause := time.Since(ex.start) / 8
+	return min(max(pause, shortest), longest)
 }
 
 // followMove makes the request go to the cluster's current cell.
 func (g *Gateway) followMove(ex *exchange) {
-	if now := g.book.Snapshot().ClusterByID(ex.cluster.ID); now != nil && now.Cell != ex.cluster.Cell {
-		ex.cluster = now
+	current := g.cache.Snapshot().ClusterByID(ex.cluster.ID)
+	if current != nil && current.Cell != ex.cluster.Cell {
+		ex.cluster = current
 	}
 }
 
 // shouldWaitForMove reports whether a response refuses a moving cluster, and the request may still wait for the move.
-func (call *brokerCall) shouldWaitForMove(a *upstream.Response) bool {
+func (call *brokerCall) shouldWaitForMove(resp *upstream.Response) bool {
 	switch {
-	case !refusedForMove(a):
+	case !refusedForMove(resp):
 		return false
 	case call.pausedAt.IsZero():
 		call.pausedAt = time.Now()
@@ -257,7 +264,8 @@ func (call *brokerCall) waitForMove() (e *wire.Error) {
 	ex.leaveSlot()
 	time.Sleep(ex.movePause())
 	g.followMove(ex)
-	if call.pool, call.token, e = g.poolAndToken(ex); e != nil {
+	call.pool, call.token, e = g.poolAndToken(ex)
+	if e != nil {
 		return e
 	}
 	if !ex.enterSlot(g.cfg.SlotWait, call.fetch.canceled) {
@@ -266,6 +274,7 @@ func (call *brokerCall) waitForMove() (e *wire.Error) {
 	if ex.hold > 0 { // a second full wait could outlast the client
 		call.body = ex.dropWait(call.body)
 	}
-	call.tried, call.deadline = nil, time.Now().Add(g.cfg.UpstreamTime)
+	call.tried = nil
+	call.deadline = time.Now().Add(g.cfg.UpstreamTime)
 	return nil
 }

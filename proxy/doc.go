@@ -3,23 +3,11 @@
 //
 // Applications should not use this package; it is part of the gateway.
 //
-// # The order of evaluation
+// # The order of checks
 //
-// Start with Gateway.evaluate in evaluate.go; its checkAccess runs the second to fourth step. The first step that refuses a
-// request decides its status:
-//
-//	checkHeaders    header limits, framing, route, query of a pop            400 404 405 414 431
-//	authenticate    nothing about a cluster is revealed before it            401
-//	resolveCluster  the host and the credential must agree                   421 403
-//	authorize       cluster state, plan feature, role or scope               403 429
-//	precheck        request rate and declared body size; nothing is charged  429 413 403
-//	readAndMeasure  size limits, memory budget, transfer rate, one scan      413 403 503 408 400
-//	authorizeBody   authorize, for the operations in the body                403 429
-//	admit           all limits of the plan, charged together or not at all   413 429 403
-//	forward         choice of a broker (docs/design/gateway.md)              502 503 504
-//
-// The steps before readAndMeasure need only the headers, so a client is refused without sending its body. Mounts, CORS
-// preflights, redirects and /openapi.json are served after checkHeaders. See also docs/reference/limits.md.
+// Start with steps.go, which lists the checks in their order, with the statuses that each can give. The first step that
+// refuses a request decides its response. Each step is in one of the step_*.go files. auth/roles.go says what each role
+// and scope may do. docs/reference/limits.md describes the same order for users.
 //
 // # Terms
 //
@@ -36,6 +24,7 @@
 // # Related packages
 //
 // Under proxy/internal, edge accepts connections and parses headers, capacity shares memory and slots among clusters,
-// longpoll keeps parked requests, and upstream holds the broker pools. Package quota counts usage against plans, and
-// packages plans and auth read the control database.
+// longpoll keeps parked requests, upstream holds the broker pools, and usage measures and bills storage in the background.
+// Package cells makes the gateway's own calls to brokers. Package quota counts usage against plans, and packages plans and
+// auth read the control database.
 package proxy

@@ -47,7 +47,7 @@ func FuzzTarget(f *testing.F) {
 			}
 			ex.query = query
 		}
-		sent := appendHead(nil, ex, &upstream.Token{Headers: []byte("A: b\r\n")}, tracing.Span{}, "broker:1", ex.pop.Timeout, 0)
+		sent := appendRequestHeaders(nil, ex, &upstream.Token{Headers: []byte("A: b\r\n")}, tracing.Span{}, "broker:1", ex.pop.Timeout, 0)
 		r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(sent)))
 		if err != nil {
 			t.Fatalf("%q is forwarded as %q: %v", target, sent, err)

@@ -16,9 +16,12 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// appendHead appends the request line and headers for a broker. None of it is copied from the client: path and query are
-// written from their parsed form. wait is the remaining time of a long poll, and span the trace that the broker continues.
-func appendHead(dst []byte, ex *exchange, tok *upstream.Token, span tracing.Span, host string, wait time.Duration, bodyLen int) []byte {
+// appendRequestHeaders appends the request line and headers for a broker. None of it is copied from the client: path and
+// query are written from their parsed form. wait is the remaining time of a long poll, and span the trace that the broker
+// continues.
+func appendRequestHeaders(
+	dst []byte, ex *exchange, tok *upstream.Token, span tracing.Span, host string, wait time.Duration, bodyLen int,
+) []byte {
 	r := ex.route
 	dst = append(dst, r.Method...)
 	dst = append(dst, ' ')

@@ -16,6 +16,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// This file has what browsers need: the redirect to HTTPS, security headers and CORS.
+
 // acmeChallengePath must stay reachable over plain HTTP: the host may have no certificate yet.
 const acmeChallengePath = "/.well-known/acme-challenge/"
 
@@ -76,7 +78,7 @@ var exposedHeaders = strings.Join([]string{
 
 // corsPolicy decides which browser origins may read responses. Safe for concurrent use.
 type corsPolicy struct {
-	book    Book
+	cache   Book
 	origins atomic.Pointer[originIndex]
 }
 
@@ -99,24 +101,32 @@ func (p *corsPolicy) allowsOrigin(ex *exchange) bool {
 	if !ex.target.shared {
 		return false
 	}
+	origins := p.allOrigins()
+	return origins[ex.headers.Origin] || origins["*"]
+}
+
+// allOrigins returns the set of all clusters' origins. It is built once per snapshot.
+func (p *corsPolicy) allOrigins() map[string]bool {
 	index := p.origins.Load()
-	if snap := p.book.Snapshot(); index == nil || index.snapshot.Value() != snap {
-		index = &originIndex{snapshot: weak.Make(snap), origins: map[string]bool{}}
-		for _, c := range snap.Clusters() {
-			for _, origin := range c.CORSOrigins {
-				index.origins[origin] = true
-			}
-		}
-		p.origins.Store(index)
+	snap := p.cache.Snapshot()
+	if index != nil && index.snapshot.Value() == snap {
+		return index.origins
 	}
-	return index.origins[ex.headers.Origin] || index.origins["*"]
+	origins := map[string]bool{}
+	for _, c := range snap.Clusters() {
+		for _, origin := range c.CORSOrigins {
+			origins[origin] = true
+		}
+	}
+	p.origins.Store(&originIndex{snapshot: weak.Make(snap), origins: origins})
+	return origins
 }
 
 func isPreflight(h *fasthttp.RequestHeader, ex *exchange) bool {
 	return ex.headers.Origin != "" && h.IsOptions() && len(h.Peek(fasthttp.HeaderAccessControlRequestMethod)) > 0
 }
 
-// servePreflight answers a CORS preflight. An unknown cluster looks like one that does not allow the origin.
+// servePreflight responds to a CORS preflight. An unknown cluster looks like one that does not allow the origin.
 func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
 	if !g.cors.allowsOrigin(&c.ex) {
 		g.refuse(ctx, c, wire.Errorf(wire.Forbidden, "the origin is not allowed: add it to the cluster's cors_origins"))
@@ -125,7 +135,8 @@ func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
 	h := &ctx.Response.Header
 	h.Set(fasthttp.HeaderAccessControlAllowMethods, "GET, POST, PUT, PATCH, DELETE")
 	// Any header may be sent, because only known ones reach a broker.
-	h.SetBytesV(fasthttp.HeaderAccessControlAllowHeaders, ctx.Request.Header.Peek(fasthttp.HeaderAccessControlRequestHeaders))
+	requested := ctx.Request.Header.Peek(fasthttp.HeaderAccessControlRequestHeaders)
+	h.SetBytesV(fasthttp.HeaderAccessControlAllowHeaders, requested)
 	h.Set(fasthttp.HeaderAccessControlMaxAge, "600")
 	g.respondEmpty(ctx, c, fasthttp.StatusNoContent)
 }

@@ -28,7 +28,8 @@ func clientRoutes() (routes []*wire.Route) {
 // entitledBy judges a route for a key with the scopes on a cluster.
 func entitledBy(scopes plans.Scope, c *plans.Cluster, r *wire.Route) *wire.Error {
 	k := &plans.Key{ID: uuid.New(), Cluster: c, Scopes: scopes}
-	return authorize(plans.Compose(plans.Facts{}), &auth.Principal{Key: k}, c, r)
+	ex := exchange{route: r}
+	return ex.authorize(plans.Compose(plans.Facts{}), &auth.Principal{Key: k}, c)
 }
 
 const everyScope = plans.ScopeProduce | plans.ScopeConsume | plans.ScopeAdmin | plans.ScopeRead

@@ -70,7 +70,7 @@ func (g *Gateway) mountServesHost(m *Mount, host []byte) bool {
 	if g.hosts.isShared(host) {
 		return true
 	}
-	return !m.SharedHostsOnly && (m.CustomDomains || g.book.Snapshot().ClusterByDomain(host) == nil)
+	return !m.SharedHostsOnly && (m.CustomDomains || g.cache.Snapshot().ClusterByDomain(host) == nil)
 }
 
 func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
@@ -170,20 +170,20 @@ func (w *mountWriter) StreamBody(body io.Reader, size int) {
 	w.size = size
 }
 
-// openAPIDocument describes the routes that clients can reach through a gateway. It is built once: it depends on the
-// program alone.
+// openAPIDocument describes the routes that clients can reach through a gateway. It depends only on the route table, so
+// it is built once.
 var openAPIDocument = sync.OnceValue(func() []byte {
 	return wire.OpenAPI(wire.OpenAPIInfo{
 		Title: "Queengate", Version: "1", Gateway: true, Serves: func(r *wire.Route) bool { return r.Class != wire.ClassBlocked },
 	})
 })
 
-// isPublic reports whether the gateway answers a route from what it is, to anybody: nothing about a cluster is in
-// the answer, so no credential is asked for and no plan is charged.
+// isPublic reports whether the gateway serves a route itself, to anybody. The response says nothing about a cluster, so it
+// needs no credential and no plan is charged.
 func isPublic(r *wire.Route) bool { return r.Op == wire.OpOpenAPI }
 
-// openAPI answers with the document.
-func (g *Gateway) openAPI(ctx *fasthttp.RequestCtx, c *clientConn) {
+// serveOpenAPI responds with openAPIDocument.
+func (g *Gateway) serveOpenAPI(ctx *fasthttp.RequestCtx, c *clientConn) {
 	httpkit.SetRequestID(&ctx.Response.Header, c.ex.id)
 	doc := openAPIDocument()
 	httpkit.WriteJSON(ctx, fasthttp.StatusOK, doc)

@@ -65,7 +65,7 @@ func crew(t *testing.T, n int, config func(*Config), broker fasthttp.RequestHand
 		},
 		facts: func(w *world) { w.facts.Cells[0].BaseURL = strings.Join(urls, ",") },
 	})
-	p, err := w.gateway.pools.Get(w.gateway.book.Snapshot(), "c1")
+	p, err := w.gateway.pools.Get(w.gateway.cache.Snapshot(), "c1")
 	if err != nil {
 		t.Fatal(err)
 	}

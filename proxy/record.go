@@ -21,12 +21,13 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// recorder keeps the records that tenants can look up: refusals and the audit log.
+// recorder keeps the records that tenants can look up: billable usage, refusals and the audit log.
 type recorder struct {
-	book     Book
+	cache    Book
 	gate     *quota.Gate
-	refusals *refusals.Log // nil: refusals are not recorded
-	audit    *audit.Log    // nil: destructive requests are not recorded
+	journal  *meter.Journal // nil: usage is not metered
+	refusals *refusals.Log  // nil: refusals are not recorded
+	audit    *audit.Log     // nil: destructive requests are not recorded
 }
 
 // RecordTo makes the gateway record demand for plan previews, and refusals for lookups. Call it before Run.
@@ -107,7 +108,7 @@ func (rec *recorder) recordRefusal(ex *exchange, e *wire.Error, status int, sour
 	}
 	cluster, key := ex.cluster, ex.principal.Key
 	if cluster == nil && key == nil {
-		key = auth.KeyOf(rec.book.Snapshot(), ex.headers.Authorization) // an expired key still has an owner
+		key = auth.KeyOf(rec.cache.Snapshot(), ex.headers.Authorization) // an expired key still has an owner
 	}
 	if cluster == nil && key != nil {
 		cluster = key.Cluster
@@ -143,7 +144,10 @@ func (rec *recorder) countShadowed(ex *exchange, names string) {
 }
 
 // MeterTo makes the gateway count usage in a journal. Call it before Run.
-func (g *Gateway) MeterTo(j *meter.Journal) { g.biller.Journal = j }
+func (g *Gateway) MeterTo(j *meter.Journal) {
+	g.recorder.journal = j
+	g.biller.Journal = j
+}
 
 var operationsByCost = [...]string{
 	wire.CostMessages: "push", wire.CostDelivery: "delivery", wire.CostSettle: "ack", wire.CostMixed: "txn",
@@ -159,36 +163,46 @@ func operation(r *wire.Route) string {
 		return "delivery"
 	case r.Cost != wire.CostRequest:
 		return operationsByCost[r.Cost]
-	case r.Class == wire.ClassRead || r.Method == fasthttp.MethodGet || r.Kafka() && r.Flow() == wire.FlowRead:
+	case r.Class == wire.ClassRead, r.Method == fasthttp.MethodGet, r.Kafka() && r.Flow() == wire.FlowRead:
 		return "read"
 	}
 	return "configure"
 }
 
-// meter charges u to the cluster, key and operation of an exchange. It runs before the response is written, so a client
-// never has a response that a kill of the gateway could leave uncounted.
-func (g *Gateway) meter(ex *exchange, u meter.Usage) {
-	if g.biller.Journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() || ex.hasScopedToken() {
+// meter charges u to the cluster, key and operation of an exchange. It runs before the response is written, so that a crash of
+// the gateway cannot leave a response uncounted.
+func (rec *recorder) meter(ex *exchange, u meter.Usage) {
+	if rec.journal == nil || ex.cluster == nil || ex.route == nil {
 		return
 	}
-	u.Cluster, u.Op = ex.cluster.ID, operation(ex.route)
+	if ex.dashboardRead() || ex.hasScopedToken() { // not billed
+		return
+	}
+	u.Cluster = ex.cluster.ID
+	u.Op = operation(ex.route)
 	if key := ex.principal.Key; key != nil {
 		u.Key = key.ID
 	}
-	g.biller.Journal.Add(&u)
+	rec.journal.Add(&u)
 }
 
-// meterResponse counts a request. A streamed response calls it twice: with its announced size, and with what was sent.
-func (g *Gateway) meterResponse(ex *exchange, status, bytesOut int, now time.Time) {
-	u := meter.Usage{At: now, BytesOut: int64(max(0, bytesOut-ex.meteredBytes))}
-	if !ex.metered {
-		u.Requests, u.BytesIn = 1, int64(ex.bytesIn)
-		if ex.refused || isRefusal(status) {
-			u = meter.Usage{At: now, Refusals: 1}
-		}
+// meterResponse counts a request. A streamed response calls it twice: with its declared size, and with the bytes sent.
+func (rec *recorder) meterResponse(ex *exchange, status, bytesOut int, now time.Time) {
+	newBytes := int64(max(0, bytesOut-ex.meteredBytes))
+	u := meter.Usage{At: now}
+	switch {
+	case ex.metered:
+		u.BytesOut = newBytes
+	case ex.refused || isRefusal(status):
+		u.Refusals = 1
+	default:
+		u.Requests = 1
+		u.BytesIn = int64(ex.bytesIn)
+		u.BytesOut = newBytes
 	}
-	ex.metered, ex.meteredBytes = true, bytesOut
-	g.meter(ex, u)
+	ex.metered = true
+	ex.meteredBytes = bytesOut
+	rec.meter(ex, u)
 }
 
 // isRefusal reports whether a status is an error other than a missing queue or key.

@@ -102,7 +102,7 @@ func (g *Gateway) clusterOfCredential(ex *exchange) *plans.Cluster {
 	}
 
 	// The request may have been refused before authentication, as for its path or query. Its own exchange stays anonymous.
-	snap := g.book.Snapshot()
+	snap := g.cache.Snapshot()
 	caller := &exchange{headers: ex.headers, client: ex.client, start: ex.start}
 	if g.authenticator.verify(caller, snap, true) != nil {
 		return nil

@@ -70,7 +70,7 @@ func (g *Gateway) callSchedules(ex *exchange, body []byte) (any, error) {
 		}
 		return saved, err
 	case wire.OpGetSchedule:
-		return s.Get(cluster, name, ex.hasScopedToken() || auth.SeesPayloads(g.book.Snapshot(), &ex.principal, ex.cluster))
+		return s.Get(cluster, name, ex.hasScopedToken() || auth.SeesPayloads(g.cache.Snapshot(), &ex.principal, ex.cluster))
 	case wire.OpPauseSchedule, wire.OpResumeSchedule:
 		return s.SetPaused(cluster, name, op == wire.OpPauseSchedule)
 	case wire.OpRunSchedule:
@@ -101,42 +101,57 @@ var pushRoute, _, _ = wire.Match(fasthttp.MethodPost, []byte("/api/v1/push"))
 // tickPusher runs the ticks of schedules through the steps of a client's push. It implements schedule.Gateway.
 type tickPusher struct {
 	*Gateway
-	caller auth.Principal // of a run on request, whose key is charged; zero for a tick
+	caller auth.Principal // who requested a manual run, whose key is charged; zero for a tick
 }
 
-func (g tickPusher) Cluster(id uuid.UUID) *plans.Cluster { return g.book.Snapshot().ClusterByID(id) }
+func (g tickPusher) Cluster(id uuid.UUID) *plans.Cluster { return g.cache.Snapshot().ClusterByID(id) }
 
 func (g tickPusher) CellDown(cell string) bool {
-	p, err := g.pools.Get(g.book.Snapshot(), cell)
-	return err != nil || p.Pick(0, upstream.NeedReady, nil) == nil
+	pool, err := g.pools.Get(g.cache.Snapshot(), cell)
+	return err != nil || pool.Pick(0, upstream.NeedReady, nil) == nil
 }
 
 // Push never lets a broker spool the tick: the schedule retries it, and a spooled tick could not be looked up.
 func (g tickPusher) Push(cluster *plans.Cluster, t schedule.Tick) *wire.Error {
-	names, _ := json.Marshal(map[string]string{"queue": t.Queue, "partition": t.Partition, "transactionId": t.TransactionID}) // strings cannot fail
-	body := fmt.Appendf(nil, `{"items":[%s,"payload":%s}]}`, names[:len(names)-1], t.Payload)
-
-	ctx, c := new(fasthttp.RequestCtx), &clientConn{Conn: new(edge.Conn), gateway: g.Gateway}
+	body := tickBody(t)
+	ctx := new(fasthttp.RequestCtx)
 	defer ctx.Response.Reset()
 	defer httpkit.PoisonResponse(&ctx.Response)
+
+	c := &clientConn{Conn: new(edge.Conn), gateway: g.Gateway}
 	c.beginExchange()
 	ex := &c.ex
-	ex.route, ex.query, ex.cluster, ex.subject, ex.bytesIn = pushRoute, noSpoolQuery, cluster, tickProducer, len(body)
+	ex.route = pushRoute
+	ex.query = noSpoolQuery
+	ex.bytesIn = len(body)
 	ex.principal = g.caller
+	ex.subject = tickProducer
+	ex.cluster = cluster
 	ex.load = g.loads.Cluster(cluster.ID)
 	ex.load.Touch(ex.start)
-	g.admitAndForward(ctx, c, body)
+	g.serveTick(ctx, c, body)
 	return pushError(ctx.Response.StatusCode(), ctx.Response.Body())
 }
 
-func (g tickPusher) admitAndForward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte) {
+// tickBody returns the body of a tick's push. The payload keeps its text, which json.Marshal would compact and escape.
+func tickBody(t schedule.Tick) []byte {
+	names := map[string]string{"queue": t.Queue, "partition": t.Partition, "transactionId": t.TransactionID}
+	item, _ := json.Marshal(names) // strings cannot fail
+	openItem := bytes.TrimSuffix(item, []byte("}"))
+	return fmt.Appendf(nil, `{"items":[%s,"payload":%s}]}`, openItem, t.Payload)
+}
+
+// serveTick writes the response to a tick's push into ctx.
+func (g tickPusher) serveTick(ctx *fasthttp.RequestCtx, c *clientConn, body []byte) {
 	defer g.recoverPanic(ctx, c, nil)
-	ask, e := measure(&c.ex, body)
+	ask, bodyErr := measure(&c.ex, body)
 	ask.BodyBytes = int64(len(body))
-	if e = cmp.Or(quota.AskLife(c.ex.cluster.Status, wire.FlowPush), e); e == nil {
-		e = g.admit(ctx, c, &ask, body, 0)
+	stateErr := quota.AskLife(c.ex.cluster.Status, wire.FlowPush)
+	if e := cmp.Or(stateErr, bodyErr); e != nil {
+		g.refuse(ctx, c, e)
+		return
 	}
-	if e != nil {
+	if e := g.admit(ctx, c, &ask, body, 0); e != nil {
 		g.refuse(ctx, c, e)
 		return
 	}
@@ -155,11 +170,12 @@ func pushError(status int, body []byte) *wire.Error {
 	}
 	var results [1]result
 	r := &results[0]
-	into := any(&results)
-	if status != fasthttp.StatusCreated {
-		into = r
+	var err error
+	if status == fasthttp.StatusCreated {
+		err = json.Unmarshal(body, &results) // a result per message
+	} else {
+		err = json.Unmarshal(body, r) // an error, which has the same fields
 	}
-	err := json.Unmarshal(body, into)
 	switch {
 	case r.Status == wire.Queued || r.Status == wire.Duplicate:
 		return nil
@@ -168,10 +184,12 @@ func pushError(status int, body []byte) *wire.Error {
 	case r.Limit != nil:
 		r.Limit.ResetSeconds = float64(r.RetryAfterMillis) / 1000
 	}
-	return &wire.Error{Code: r.Code, Detail: r.Error, Outcome: r.Outcome, Limit: r.Limit, RetryAfter: time.Duration(r.RetryAfterMillis) * time.Millisecond}
+	retryAfter := time.Duration(r.RetryAfterMillis) * time.Millisecond
+	return &wire.Error{Code: r.Code, Detail: r.Error, Outcome: r.Outcome, Limit: r.Limit, RetryAfter: retryAfter}
 }
 
-// Stored reports false if the partition has received too much since the tick to search it all.
+// Stored searches the tick's partition for its message. It also reports false if the partition has received too many
+// messages since the tick to search them all.
 func (g tickPusher) Stored(ctx context.Context, c *plans.Cluster, t schedule.Tick) (bool, error) {
 	query := url.Values{
 		"q": {t.TransactionID}, "in": {"transactionId"}, "queue": {t.Queue}, "partition": {t.Partition},
@@ -179,8 +197,10 @@ func (g tickPusher) Stored(ctx context.Context, c *plans.Cluster, t schedule.Tic
 	}
 	for range tickSearchSteps {
 		var page wire.SearchPage
-		if err := g.cells.Read(ctx, c, "/api/v1/messages/search?"+query.Encode(), &page); err != nil || len(page.Matches) > 0 || page.NextCursor == nil {
-			return len(page.Matches) > 0, err
+		err := g.cells.Read(ctx, c, "/api/v1/messages/search?"+query.Encode(), &page)
+		found := len(page.Matches) > 0
+		if err != nil || found || page.NextCursor == nil {
+			return found, err
 		}
 		query.Set("cursor", *page.NextCursor)
 	}

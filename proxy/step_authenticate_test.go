@@ -52,7 +52,7 @@ func TestAKeyThatIsNewerThanTheSnapshotIsLookedFor(t *testing.T) {
 func TestUnknownKeysDoNotPileUp(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})
-	hold, asked := make(chan struct{}), make(chan struct{}, maxNewKeys)
+	hold, asked := make(chan struct{}), make(chan struct{}, maxRefreshWaiters)
 	held := func(context.Context) bool {
 		asked <- struct{}{}
 		<-hold
@@ -62,7 +62,7 @@ func TestUnknownKeysDoNotPileUp(t *testing.T) {
 	unknown, _, _ := auth.NewKey("live")
 	request := strings.Replace(w.push(aPush), w.key, unknown, 1)
 	var waiting []*wireConn
-	for range maxNewKeys {
+	for range maxRefreshWaiters {
 		c := w.dial()
 		c.send(request)
 		waiting = append(waiting, c)

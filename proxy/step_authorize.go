@@ -10,23 +10,20 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// authorize checks the request's route, and for a restricted principal also its names.
+// authorize checks the request's route against the cluster's state, the plan's features and the principal's rights.
+// auth/roles.go says which rights a route needs. A parked request repeats it after each change of the control database.
 func (ex *exchange) authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster) *wire.Error {
 	if p.Scope != "" {
-		return authorizeScope(p, cluster, ex.route)
+		return authorizeScopedToken(p, cluster, ex.route)
 	}
 	if p.Restricted() {
-		return ex.authorizeRestricted(p, cluster)
+		return ex.authorizeRestricted(p, cluster) // also checks queue names; see restrictions.go
 	}
-	return authorize(snap, p, cluster, ex.route)
-}
-
-// authorize checks a route against the cluster's state, its plan's features and the principal's unrestricted rights.
-func authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster, route *wire.Route) *wire.Error {
-	if e := checkCluster(cluster, route); e != nil {
+	if e := checkCluster(cluster, ex.route); e != nil {
 		return e
 	}
-	return wire.AsError(auth.Allow(snap, p, cluster, route.Class))
+	err := auth.Allow(snap, p, cluster, ex.route.Class)
+	return wire.AsError(err)
 }
 
 // checkCluster checks a route against the cluster's state and its plan's features.
@@ -34,40 +31,52 @@ func checkCluster(cluster *plans.Cluster, route *wire.Route) *wire.Error {
 	if e := quota.AskLife(cluster.Status, route.Flow()); e != nil {
 		return e
 	}
-	if f := route.Gate(); f != "" && !cluster.Features[string(f)] {
-		return wire.Errorf(wire.FeatureGated, "the plan does not include %s", f)
+	feature := route.Gate()
+	if feature != "" && !cluster.Features[string(feature)] {
+		return wire.Errorf(wire.FeatureGated, "the plan does not include %s", feature)
 	}
 	return nil
 }
 
 // authorizeBody is authorize for the operations that the scanner found in the body.
-func authorizeBody(book Book, ex *exchange) *wire.Error {
+func authorizeBody(cache Book, ex *exchange) *wire.Error {
 	for _, r := range ex.requirements {
 		if e := quota.AskLife(ex.cluster.Status, r.flow); e != nil {
 			return e
 		}
-		if r.feature != "" && r.flow.In() && !ex.cluster.Features[string(r.feature)] {
-			if r.feature == wire.FeatureTimers {
-				return wire.AsError(wire.Grants{NoTimers: true}.Require(r.feature))
-			}
-			return wire.Errorf(wire.FeatureGated, "the plan does not include %s", r.feature)
+		if e := checkBodyFeature(ex.cluster, r); e != nil {
+			return e
 		}
-		if e := ex.allow(book, r.class); e != nil {
+		if e := ex.checkBodyRole(cache, r.class); e != nil {
 			return e
 		}
 	}
 	if ex.acks {
-		return ex.allow(book, wire.ClassConsume)
+		return ex.checkBodyRole(cache, wire.ClassConsume)
 	}
 	return nil
 }
 
-// allow checks the principal's role for an operation in the body. Restricted rights count once the names have been checked.
-func (ex *exchange) allow(book Book, class wire.Class) *wire.Error {
+// checkBodyFeature refuses an operation that adds data to a feature that the plan lacks. Reading and deleting stay possible.
+func checkBodyFeature(cluster *plans.Cluster, r requirement) *wire.Error {
+	needsFeature := r.feature != "" && r.flow.In()
+	if !needsFeature || cluster.Features[string(r.feature)] {
+		return nil
+	}
+	if r.feature == wire.FeatureTimers {
+		err := wire.Grants{NoTimers: true}.Require(r.feature) // the broker's text, which mentions delayed pushes
+		return wire.AsError(err)
+	}
+	return wire.Errorf(wire.FeatureGated, "the plan does not include %s", r.feature)
+}
+
+// checkBodyRole checks the principal's role for an operation in the body. Restricted rights count once the names have been checked.
+func (ex *exchange) checkBodyRole(cache Book, class wire.Class) *wire.Error {
 	if ex.needsKnown {
 		return checkNeeds(&ex.principal, ex.cluster, restrict.Need{Class: class, List: restrict.Any})
 	}
-	return wire.AsError(auth.Allow(book.Snapshot(), &ex.principal, ex.cluster, class))
+	err := auth.Allow(cache.Snapshot(), &ex.principal, ex.cluster, class)
+	return wire.AsError(err)
 }
 
 // configurationReads are the routes that queenctl diff and export call. None returns a message's payload, headers or error.
@@ -82,8 +91,8 @@ var scopeRoutes = map[string][]wire.Op{
 	wire.TokenScopeConfiguration:     slices.Concat(configurationReads, []wire.Op{wire.OpConfigure, wire.OpPutSchedule}),
 }
 
-// authorizeScope is authorize for a token with a scope. resolveCluster has checked that the token is for this cluster.
-func authorizeScope(p *auth.Principal, cluster *plans.Cluster, route *wire.Route) *wire.Error {
+// authorizeScopedToken is authorize for a token with a scope. resolveCluster has checked that the token is for this cluster.
+func authorizeScopedToken(p *auth.Principal, cluster *plans.Cluster, route *wire.Route) *wire.Error {
 	if !slices.Contains(scopeRoutes[p.Scope], route.Op) {
 		return wire.Errorf(wire.Forbidden, "the token's scope %s does not allow this route", p.Scope)
 	}

@@ -27,9 +27,40 @@ const (
 	firstRead = 256 << 10
 	// prefetched is how much of a body fasthttp has read before a handler runs.
 	prefetched = 8 << 10
-	// maxIgnoredBody is the cap of a body that the route has no use for.
+	// maxIgnoredBody is the size limit of a body that the route does not use.
 	maxIgnoredBody = 64 << 10
 )
+
+// payload is a request's body and its cost.
+type payload struct {
+	buffer *capacity.Buffer
+	body   []byte // in buffer; nil unless the route uses it
+	ask    quota.Ask
+}
+
+// release returns the body to the memory budget. It may be called again.
+func (p *payload) release() {
+	p.buffer.Release()
+	p.buffer, p.body = nil, nil
+}
+
+// readPayload reads and scans the body into p. The caller releases p, also after an error.
+func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payload) (e *wire.Error) {
+	ex := &c.ex
+	p.buffer, p.ask, e = g.bodies.readAndMeasure(ctx, c)
+	if ex.route.GatewayOnly() {
+		p.buffer.Own() // the gateway's own handlers may keep references to it
+	}
+	ex.warnOfIgnoredInput(&ctx.Request.Header, p.buffer) // a refusal carries warnings too
+	if e != nil {
+		return e
+	}
+	if p.buffer != nil && usesBody(ex.route.Op) {
+		p.body = p.buffer.Bytes
+		p.ask.BodyBytes = int64(len(p.body))
+	}
+	return nil
+}
 
 // bodyReader reads request bodies within their size limits, the memory budget and the minimum transfer rate.
 type bodyReader struct {
@@ -39,13 +70,13 @@ type bodyReader struct {
 	turns  *fair.Scheduler[uuid.UUID]
 }
 
-// bodyLimit is the cap of a body.
+// bodyLimit is the size limit of a body.
 type bodyLimit struct {
-	bytes   int64
-	planned bool // the plan's; otherwise the gateway's own
+	bytes    int64
+	fromPlan bool // otherwise it is the gateway's own
 }
 
-// bodyLimit returns the cap of the body of a route for a cluster. Without a route it is that of a mount.
+// bodyLimit returns the size limit of a route's body for a cluster. Without a route it is that of a mount.
 func (r *bodyReader) bodyLimit(route *wire.Route, cluster *plans.Cluster) bodyLimit {
 	if route == nil {
 		return bodyLimit{bytes: maxMountBody}
@@ -53,25 +84,26 @@ func (r *bodyReader) bodyLimit(route *wire.Route, cluster *plans.Cluster) bodyLi
 	if !usesBody(route.Op) && !route.Kafka() {
 		return bodyLimit{bytes: maxIgnoredBody}
 	}
-	l := &cluster.Limits
-	if l.MaxBodyBytes != nil && l.Mode(plans.LimitBody) == plans.Enforce && *l.MaxBodyBytes < r.cfg.MaxBodyBytes {
-		return bodyLimit{bytes: *l.MaxBodyBytes, planned: true}
+	planBytes := cluster.Limits.MaxBodyBytes
+	enforced := planBytes != nil && cluster.Limits.Mode(plans.LimitBody) == plans.Enforce
+	if enforced && *planBytes < r.cfg.MaxBodyBytes {
+		return bodyLimit{bytes: *planBytes, fromPlan: true}
 	}
 	return bodyLimit{bytes: r.cfg.MaxBodyBytes}
 }
 
 // blocks reports whether the plan allows no body at all.
-func (l bodyLimit) blocks() bool { return l.planned && l.bytes <= 0 }
+func (l bodyLimit) blocks() bool { return l.fromPlan && l.bytes <= 0 }
 
-// refuse returns the refusal of a body of which size bytes are declared or read: 403 for a cap of zero, like any other
-// limit of zero, and otherwise 413. It names the limit only if that is the plan's.
+// refuse returns the refusal of a body of which size bytes are declared or read: 403 for a limit of zero, as for any other
+// limit, and otherwise 413. It names the limit only if that is the plan's.
 func (l bodyLimit) refuse(size int64) *wire.Error {
 	e := wire.Errorf(wire.PayloadTooLarge, "the request body is larger than %d bytes; split the request", l.bytes)
 	if l.blocks() {
 		e = wire.Errorf(wire.QuotaExceeded, "the plan allows no request bodies; ask for a higher limit")
 	}
 	e.Close = true
-	if l.planned {
+	if l.fromPlan {
 		e.Limit = &wire.Limit{Name: plans.LimitBody, Limit: float64(l.bytes), Used: float64(size), Unit: "bytes"}
 	}
 	return e
@@ -86,15 +118,16 @@ func (r *bodyReader) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange)
 		return &wire.Error{Code: wire.UnsupportedEncoding}
 	}
 	size := int64(rh.ContentLength()) // negative: chunked
-	if limit := r.bodyLimit(ex.route, ex.cluster); size > limit.bytes || limit.blocks() {
+	limit := r.bodyLimit(ex.route, ex.cluster)
+	if size > limit.bytes || limit.blocks() {
 		return r.refuseBody(ex, limit, max(size, 0))
 	}
 	return nil
 }
 
-// refuseBody refuses and counts a body of which size bytes are announced or read.
+// refuseBody refuses and counts a body of which size bytes are declared or read.
 func (r *bodyReader) refuseBody(ex *exchange, limit bodyLimit, size int64) *wire.Error {
-	if limit.planned {
+	if limit.fromPlan {
 		r.gate.BodyOver(ex.cluster)
 	}
 	return limit.refuse(size)
@@ -106,41 +139,16 @@ func overloaded(detail string) *wire.Error {
 
 var errBodyBudget = overloaded("the gateway's memory for request bodies is used up")
 
-// largeBody is the size from which scanning a plain body takes a turn. A compressed body always takes one, because its
-// size says nothing about its cost.
+// largeBody is the size from which the scan of a plain body is scheduled round-robin among clusters. That of a compressed
+// body always is, because its size says nothing about its cost.
 const largeBody = 256 << 10
-
-// payload is a request's body and its cost.
-type payload struct {
-	buffer *capacity.Buffer
-	body   []byte // in buffer; nil unless the route uses it
-	ask    quota.Ask
-}
-
-func (p *payload) release() {
-	p.buffer.Release()
-	p.buffer, p.body = nil, nil
-}
-
-// readPayload fills p, which the caller releases, also after an error.
-func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payload) (e *wire.Error) {
-	ex := &c.ex
-	p.buffer, p.ask, e = g.bodies.readAndMeasure(ctx, c)
-	if ex.route.GatewayOnly() {
-		p.buffer.Own()
-	}
-	ex.warnOfIgnoredInput(&ctx.Request.Header, p.buffer)
-	if p.buffer != nil && usesBody(ex.route.Op) {
-		p.body, p.ask.BodyBytes = p.buffer.Bytes, int64(len(p.buffer.Bytes))
-	}
-	return e
-}
 
 // readAndMeasure reads, inflates and scans the body. The caller releases it, also after an error.
 func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body *capacity.Buffer, ask quota.Ask, e *wire.Error) {
 	ex := &c.ex
 	r.turns.Seen(ex.cluster.ID, ex.start)
-	if body, e = r.readBody(ctx, c); e != nil {
+	body, e = r.readBody(ctx, c)
+	if e != nil {
 		return nil, ask, e
 	}
 	if body == nil {
@@ -157,7 +165,8 @@ func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (bo
 		defer endBodyTurn(turn, len(body.Bytes), time.Now())
 	}
 	if ex.headers.Gzip {
-		if body, e = r.inflate(ex, body); e != nil {
+		body, e = r.inflate(ex, body)
+		if e != nil {
 			return nil, ask, e
 		}
 	}
@@ -165,22 +174,24 @@ func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (bo
 	return body, ask, e
 }
 
-// bodyPasses is what a body costs in all, as a multiple of its scan: the gateway also reads and forwards it, and the broker
-// reads, scans and copies it. From hugeBody on, its commit also holds up those of other clusters, which share the write-ahead log.
+// bodyPasses is the total cost of a body, as a multiple of its scan: the gateway also reads and forwards it, and the broker
+// reads, scans and copies it. From hugeBody on, its commit also delays those of other clusters, which share the write-ahead log.
 const (
 	bodyPasses     = 4
 	hugeBody       = 4 << 20
 	hugeBodyPasses = 16
 )
 
-// endBodyTurn ends a turn. After a slow scan it ends it later, without delaying the request, to charge for the other passes.
+// endBodyTurn ends the scheduler's turn for a scan. After a slow scan it does so later, without delaying the request, to charge
+// the cluster for the other passes.
 func endBodyTurn(turn *fair.Turn[uuid.UUID], size int, began time.Time) {
 	passes := bodyPasses
 	if size >= hugeBody {
 		passes = hugeBodyPasses
 	}
 	scan := time.Since(began)
-	if total := time.Duration(passes) * scan; total >= fair.SlowAfter {
+	total := time.Duration(passes) * scan
+	if total >= fair.SlowAfter {
 		time.AfterFunc(total-scan, turn.End)
 		return
 	}
@@ -195,49 +206,81 @@ func (r *bodyReader) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*capacit
 	if stream == nil {
 		return nil, nil
 	}
-	limit := r.bodyLimit(ex.route, ex.cluster)
 	declared := int64(ctx.Request.Header.ContentLength()) // -1: chunked
-	buf := capacity.NewBuffer(r.budget, ex.load, min(max(declared, capacity.MinBuffer), firstRead))
+	initialSize := min(max(declared, capacity.MinBuffer), firstRead)
+	buf := capacity.NewBuffer(r.budget, ex.load, initialSize)
 	if buf == nil {
 		return nil, errBodyBudget
 	}
-	fail := func(e *wire.Error) (*capacity.Buffer, *wire.Error) {
-		ex.bytesIn = len(buf.Bytes)
+	e := r.fill(ctx, c, buf, stream, declared)
+	ex.bytesIn = len(buf.Bytes)
+	if e != nil {
 		buf.Release()
 		return nil, e
 	}
+	return buf, nil
+}
+
+// fill reads stream into buf until the body ends. declared is the Content-Length, or negative for a chunked body.
+func (r *bodyReader) fill(ctx *fasthttp.RequestCtx, c *clientConn, buf *capacity.Buffer, stream io.Reader, declared int64) *wire.Error {
+	ex := &c.ex
+	limit := r.bodyLimit(ex.route, ex.cluster)
+	chunked := declared < 0
+	var size int64
 	for {
-		if len(buf.Bytes) == cap(buf.Bytes) && !buf.Grow() {
-			return fail(errBodyBudget)
+		if !ensureSpace(buf) {
+			return errBodyBudget
 		}
-		if declared < 0 || declared > prefetched {
-			if c.SetReadDeadline(r.bodyDeadline(ex.start, max(declared, int64(len(buf.Bytes))), int64(len(buf.Bytes)))) != nil {
-				return fail(edge.Malformed("the request body is incomplete"))
+		if chunked || declared > prefetched {
+			deadline := r.bodyDeadline(ex.start, max(declared, size), size)
+			if err := c.SetReadDeadline(deadline); err != nil {
+				return edge.Malformed("the request body is incomplete")
 			}
 		}
-		n, err := stream.Read(buf.Bytes[len(buf.Bytes):cap(buf.Bytes)])
-		buf.Bytes = buf.Bytes[:len(buf.Bytes)+n]
-		if size := int64(len(buf.Bytes)); size > limit.bytes {
-			return fail(r.refuseBody(ex, limit, size))
+		err := readMore(buf, stream)
+		size = int64(len(buf.Bytes))
+		if size > limit.bytes {
+			return r.refuseBody(ex, limit, size)
 		}
-		switch {
-		case err == nil:
-		case err == io.EOF && (declared < 0 || int64(len(buf.Bytes)) == declared):
-			if len(ctx.Request.Header.PeekTrailerKeys()) > 0 {
-				return fail(edge.Malformed("trailers are not accepted"))
-			}
-			ex.bytesIn = len(buf.Bytes)
-			return buf, nil
-		case netconn.FramingError(ctx.Conn()) != nil:
-			return fail(netconn.FramingError(ctx.Conn()))
-		case upstream.IsTimeout(err):
-			return fail(&wire.Error{Code: wire.SlowBody, Close: true})
-		case isHangUp(err):
-			return fail(edge.Malformed("the request body is incomplete"))
-		default:
-			return fail(edge.Malformed("the request body is malformed"))
+		if err == nil {
+			continue
 		}
+		complete := err == io.EOF && (chunked || size == declared)
+		if !complete {
+			return bodyReadError(ctx.Conn(), err)
+		}
+		if len(ctx.Request.Header.PeekTrailerKeys()) > 0 {
+			return edge.Malformed("trailers are not accepted")
+		}
+		return nil
 	}
+}
+
+// ensureSpace grows buf if it is full. It reports false if the memory budget does not allow that.
+func ensureSpace(buf *capacity.Buffer) bool {
+	return len(buf.Bytes) < cap(buf.Bytes) || buf.Grow()
+}
+
+// readMore appends one read from src to buf, which must have space.
+func readMore(buf *capacity.Buffer, src io.Reader) error {
+	size := len(buf.Bytes)
+	n, err := src.Read(buf.Bytes[size:cap(buf.Bytes)])
+	buf.Bytes = buf.Bytes[:size+n]
+	return err
+}
+
+// bodyReadError returns the refusal of a body that ended early with err.
+func bodyReadError(conn net.Conn, err error) *wire.Error {
+	if e := netconn.FramingError(conn); e != nil {
+		return e
+	}
+	switch {
+	case upstream.IsTimeout(err):
+		return &wire.Error{Code: wire.SlowBody, Close: true}
+	case isHangUp(err):
+		return edge.Malformed("the request body is incomplete")
+	}
+	return edge.Malformed("the request body is malformed")
 }
 
 var gzipReaders = sync.Pool{New: func() any { return new(gzip.Reader) }}
@@ -255,13 +298,11 @@ func (r *bodyReader) inflate(ex *exchange, compressed *capacity.Buffer) (*capaci
 	defer gzipReaders.Put(z)
 	err := z.Reset(bytes.NewReader(compressed.Bytes))
 	for err == nil {
-		if len(buf.Bytes) == cap(buf.Bytes) && !buf.Grow() {
+		if !ensureSpace(buf) {
 			buf.Release()
 			return nil, errBodyBudget
 		}
-		var n int
-		n, err = z.Read(buf.Bytes[len(buf.Bytes):cap(buf.Bytes)])
-		buf.Bytes = buf.Bytes[:len(buf.Bytes)+n]
+		err = readMore(buf, z)
 		if size := int64(len(buf.Bytes)); size > limit.bytes {
 			buf.Release()
 			return nil, r.refuseBody(ex, limit, size)
@@ -278,9 +319,13 @@ func (r *bodyReader) inflate(ex *exchange, compressed *capacity.Buffer) (*capaci
 // bodyDeadline returns when the next bytes of a body must arrive. The whole body has a time limit, and after a grace
 // period its average rate must stay above BodyPace.
 func (r *bodyReader) bodyDeadline(start time.Time, size, read int64) time.Time {
-	whole := start.Add(r.cfg.BodyTime + time.Duration(size>>20)*time.Second)
-	pace := start.Add(r.cfg.BodyGrace + time.Duration(float64(read)/float64(r.cfg.BodyPace)*float64(time.Second)))
-	return earliest(whole, pace)
+	secondPerMiB := time.Duration(size>>20) * time.Second
+	totalDeadline := start.Add(r.cfg.BodyTime + secondPerMiB)
+
+	earnedSeconds := float64(read) / float64(r.cfg.BodyPace)
+	earned := time.Duration(earnedSeconds * float64(time.Second))
+	rateDeadline := start.Add(r.cfg.BodyGrace + earned)
+	return earliest(totalDeadline, rateDeadline)
 }
 
 // drainBody reads the rest of a small body whose request is refused, so that the connection can be kept. It reports
@@ -289,11 +334,12 @@ func drainBody(stream io.Reader, limit int) bool {
 	if stream == nil {
 		return true
 	}
-	n, err := io.Copy(io.Discard, io.LimitReader(stream, int64(limit)+1))
+	limited := io.LimitReader(stream, int64(limit)+1)
+	n, err := io.Copy(io.Discard, limited)
 	return err == nil && n <= int64(limit)
 }
 
-// isHangUp reports whether reading from a client ended because the client went away.
+// isHangUp reports whether reading from a client ended because the client hung up.
 func isHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }

@@ -11,6 +11,97 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// resolveCluster returns the cluster on which an authenticated request acts. A cluster's own host names it, and the
+// credential must agree. On a shared host the credential names it: a key belongs to one cluster, and a token has a claim
+// or comes with X-Queen-Act-Cluster.
+func resolveCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
+	if ex.principal.Key != nil && ex.headers.HasActCluster {
+		return nil, wire.Errorf(wire.Forbidden, "a key acts on its own cluster only")
+	}
+	if ex.target.shared {
+		return resolveOnSharedHost(ex, snap)
+	}
+	return resolveOnOwnHost(ex, snap)
+}
+
+// resolveOnOwnHost returns the cluster of the host, if the credential and X-Queen-Act-Cluster agree with it.
+func resolveOnOwnHost(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
+	p, cluster := &ex.principal, ex.target.cluster
+	switch {
+	case cluster == nil:
+		return nil, &wire.Error{Code: wire.ClusterUnknown}
+	case p.Key != nil && p.Key.Cluster.ID != cluster.ID:
+		return nil, wire.Errorf(wire.Forbidden, "the key belongs to another cluster")
+	case p.Key == nil && p.Cluster != uuid.Nil && p.Cluster != cluster.ID:
+		return nil, wire.Errorf(wire.Forbidden, "the token is not valid for this cluster")
+	}
+	if ex.headers.HasActCluster {
+		named := clusterBySlugOrID(ex.headers.ActCluster, snap)
+		if named == nil || named.ID != cluster.ID {
+			return nil, &wire.Error{Code: wire.Forbidden}
+		}
+	}
+	return cluster, nil
+}
+
+// resolveOnSharedHost returns the cluster that the credential or X-Queen-Act-Cluster names. An unknown cluster gets 403, like
+// one on which the token has no role.
+func resolveOnSharedHost(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
+	p := &ex.principal
+	hasClaim := p.Cluster != uuid.Nil
+	var cluster *plans.Cluster
+	switch {
+	case p.Key != nil:
+		return p.Key.Cluster, nil
+	case ex.headers.HasActCluster:
+		cluster = ex.target.cluster
+	case hasClaim:
+		cluster = snap.ClusterByID(p.Cluster)
+	default:
+		return nil, wire.Errorf(wire.Forbidden, "name the cluster to act on with %s", wire.HeaderActCluster)
+	}
+	if cluster == nil {
+		return nil, &wire.Error{Code: wire.Forbidden}
+	}
+	if hasClaim && p.Cluster != cluster.ID {
+		return nil, wire.Errorf(wire.Forbidden, "the token is not valid for this cluster")
+	}
+	return cluster, nil
+}
+
+// countConnection sets ex.load, marks the cluster as active, and counts the connection against the limit of the first cluster
+// served on it.
+func (g *Gateway) countConnection(c *clientConn) *wire.Error {
+	ex := &c.ex
+	ex.span.SetCluster(ex.cluster.Slug)
+	if c.load != nil && c.load.ID == ex.cluster.ID && !c.load.Moved() {
+		ex.load = c.load // saves the lookup
+	} else {
+		ex.load = g.loads.Cluster(ex.cluster.ID)
+	}
+	if ex.route != nil && onlyReads(ex.route) {
+		ex.load.TouchRead(ex.start)
+	} else {
+		ex.load.Touch(ex.start)
+	}
+
+	if c.load != nil { // an earlier request has counted the connection
+		return nil
+	}
+	c.load = ex.load
+	conns := c.CountIn(&ex.load.Conns)
+	limit := int64(g.cfg.MaxClusterConns) // negative: none
+	if limit >= 0 && conns > limit {
+		return overloaded("the cluster has too many clients on this gateway")
+	}
+	return nil
+}
+
+// onlyReads reports whether a route polls or reads, so that it adds nothing to the limiter's storage estimate.
+func onlyReads(r *wire.Route) bool {
+	return r.Cost == wire.CostDelivery || r.Class == wire.ClassRead || fetches(r)
+}
+
 // hostTable maps Host headers to clusters. It is immutable.
 type hostTable struct {
 	shared  map[string]struct{} // Config.SharedHosts
@@ -33,76 +124,22 @@ func newHostTable(c *Config) *hostTable {
 // target is the cluster that a request's headers name, before authentication.
 type target struct {
 	shared  bool           // the host names no cluster: the credential does
-	cluster *plans.Cluster // of a host of its own; on a shared host the one named to act on; nil: none that exists
+	cluster *plans.Cluster // named by the host, or on a shared host by X-Queen-Act-Cluster; nil if there is none
 }
 
 // locate returns the target of a request. It must not be revealed before the credential is verified.
 func (h *hostTable) locate(ex *exchange, snap *plans.Snapshot) target {
-	var room [256]byte
-	host, ok := edge.AppendHost(room[:0], ex.headers.Host)
+	var buf [256]byte
+	host, ok := edge.AppendHost(buf[:0], ex.headers.Host)
 	switch {
 	case !ok:
 		return target{}
 	case !h.isShared(host):
 		return target{cluster: h.clusterOfHost(host, snap)}
 	case ex.headers.HasActCluster:
-		return target{shared: true, cluster: clusterRef(ex.headers.ActCluster, snap)}
+		return target{shared: true, cluster: clusterBySlugOrID(ex.headers.ActCluster, snap)}
 	}
 	return target{shared: true}
-}
-
-// resolveCluster returns the cluster on which an authenticated request acts. A cluster's own host names it, and the
-// credential must agree. On a shared host the credential names it: a key belongs to one cluster, and a token has a claim
-// or comes with X-Queen-Act-Cluster. An unknown cluster is refused like one on which the token has no role.
-func resolveCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
-	p := &ex.principal
-	if p.Key != nil && ex.headers.HasActCluster {
-		return nil, wire.Errorf(wire.Forbidden, "a key acts on its own cluster only")
-	}
-	if ex.target.shared {
-		return credentialCluster(ex, snap)
-	}
-	own := ex.target.cluster
-	if own == nil {
-		return nil, &wire.Error{Code: wire.ClusterUnknown}
-	}
-	switch {
-	case p.Key != nil && p.Key.Cluster.ID != own.ID:
-		return nil, wire.Errorf(wire.Forbidden, "the key belongs to another cluster")
-	case p.Key == nil && p.Cluster != uuid.Nil && p.Cluster != own.ID:
-		return nil, wire.Errorf(wire.Forbidden, "the token is not valid for this cluster")
-	case ex.headers.HasActCluster:
-		if act := clusterRef(ex.headers.ActCluster, snap); act == nil || act.ID != own.ID {
-			return nil, &wire.Error{Code: wire.Forbidden}
-		}
-	}
-	return own, nil
-}
-
-// credentialCluster returns the cluster the credential itself names.
-func credentialCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
-	p := &ex.principal
-	if p.Key != nil {
-		return p.Key.Cluster, nil
-	}
-	claimed := snap.ClusterByID(p.Cluster)
-	if !ex.headers.HasActCluster {
-		if p.Cluster == uuid.Nil {
-			return nil, wire.Errorf(wire.Forbidden, "name the cluster to act on with %s", wire.HeaderActCluster)
-		}
-		if claimed == nil {
-			return nil, &wire.Error{Code: wire.Forbidden}
-		}
-		return claimed, nil
-	}
-	act := ex.target.cluster
-	if act == nil {
-		return nil, &wire.Error{Code: wire.Forbidden}
-	}
-	if p.Cluster != uuid.Nil && p.Cluster != act.ID {
-		return nil, wire.Errorf(wire.Forbidden, "the token is not valid for this cluster")
-	}
-	return act, nil
 }
 
 func (h *hostTable) isShared(host []byte) bool {
@@ -113,57 +150,30 @@ func (h *hostTable) isShared(host []byte) bool {
 // clusterOfHost reads the first label of a canonical host as a cluster's slug, under the configured domains if there are
 // any. Outside those domains, a verified custom domain comes first.
 func (h *hostTable) clusterOfHost(host []byte, snap *plans.Snapshot) *plans.Cluster {
-	label, rest, _ := bytes.Cut(host, []byte{'.'})
-	if _, ours := h.domains[string(rest)]; !ours {
-		if cluster := snap.ClusterByDomain(host); cluster != nil || len(h.domains) > 0 {
+	slug, domain, _ := bytes.Cut(host, []byte{'.'})
+	if _, configured := h.domains[string(domain)]; !configured {
+		cluster := snap.ClusterByDomain(host)
+		if cluster != nil || len(h.domains) > 0 {
 			return cluster
 		}
 	}
-	return snap.ClusterBySlug(string(label))
+	return snap.ClusterBySlug(string(slug))
 }
 
-// clusterRef reads a slug or an id.
-func clusterRef(ref []byte, snap *plans.Snapshot) *plans.Cluster {
-	if len(ref) == len(uuid.Nil.String()) {
-		if id, err := uuid.ParseBytes(ref); err == nil {
+func clusterBySlugOrID(name []byte, snap *plans.Snapshot) *plans.Cluster {
+	if len(name) == len(uuid.Nil.String()) {
+		if id, err := uuid.ParseBytes(name); err == nil {
 			return snap.ClusterByID(id)
 		}
 	}
-	return snap.ClusterBySlug(string(bytes.ToLower(ref)))
-}
-
-// countConnection sets ex.load, and counts the connection against the limit of the first cluster served on it.
-func (g *Gateway) countConnection(c *clientConn) *wire.Error {
-	ex := &c.ex
-	ex.span.SetCluster(ex.cluster.Slug)
-	if c.load != nil && c.load.ID == ex.cluster.ID && !c.load.Moved() {
-		ex.load = c.load
-	} else {
-		ex.load = g.loads.Cluster(ex.cluster.ID)
-	}
-	if ex.route != nil && onlyReads(ex.route) {
-		ex.load.TouchRead(ex.start)
-	} else {
-		ex.load.Touch(ex.start)
-	}
-	if c.load == nil {
-		c.load = ex.load
-		if n := c.CountIn(&ex.load.Conns); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
-			return overloaded("the cluster has too many clients on this gateway")
-		}
-	}
-	return nil
+	slug := bytes.ToLower(name)
+	return snap.ClusterBySlug(string(slug))
 }
 
 // HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.
 func (g *Gateway) HostCluster(host string) (_ *plans.Cluster, shared bool) {
 	var ex exchange
 	ex.headers.Host = []byte(host)
-	at := g.hosts.locate(&ex, g.book.Snapshot())
-	return at.cluster, at.shared
-}
-
-// onlyReads reports whether a route polls or reads, so that it adds nothing to the gate's storage estimate.
-func onlyReads(r *wire.Route) bool {
-	return r.Cost == wire.CostDelivery || r.Class == wire.ClassRead || fetches(r)
+	found := g.hosts.locate(&ex, g.cache.Snapshot())
+	return found.cluster, found.shared
 }

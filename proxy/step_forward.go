@@ -24,9 +24,23 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// forwardWithNext forwards an admitted HTTP request. An ack or a transaction may ask for the next batch; if that pop has to
+// wait, it follows as a long poll. See next.go.
+func (g *Gateway) forwardWithNext(ctx *fasthttp.RequestCtx, c *clientConn, p *payload) {
+	ex := &c.ex
+	ex.limitLeases()
+	next := g.admitNext(ex)
+	defer g.refundNext(next)
+	g.forward(ctx, c, p.body, &p.ask)
+	if ex.result != nil {
+		p.release() // the poll must not hold the body's memory while it waits
+		g.pollNext(ctx, c, next)
+	}
+}
+
 // forward sends an admitted request to a broker of its cell, and responds.
 func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
-	ex, op := &c.ex, c.ex.route.Op
+	ex := &c.ex
 	defer g.settleUnknown(ex, ask.PayloadBytes) // after a panic, the request may have taken effect
 	switch {
 	case ex.noSlot != nil:
@@ -37,11 +51,17 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 		g.serveSchedules(ctx, c, body)
 	case ex.withoutWait != nil:
 		g.forwardWaitingFetch(ctx, c, body, ask)
-	case g.biller.Journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
+	case g.recorder.journal != nil && startsOrCancelsRedrive(ex.route.Op, ask.Cost):
 		g.forwardRedrive(ctx, c, body, ask)
 	default:
 		g.callBroker(ctx, c, body, ask)
 	}
+}
+
+// startsOrCancelsRedrive is false for a dry run, which costs only a request.
+func startsOrCancelsRedrive(op wire.Op, cost wire.Cost) bool {
+	starts := op == wire.OpRedrive && cost == wire.CostReplay
+	return starts || op == wire.OpCancelRedrive
 }
 
 // unavailableRetry is the Retry-After while no broker can take a request. Probes then run four times a second.
@@ -50,50 +70,56 @@ const unavailableRetry = time.Second
 // smallBody is the size up to which copying a body behind its headers is cheaper than a vectored write.
 const smallBody = 4 << 10
 
-// heads pools the buffers in which request headers and small bodies are assembled.
-var heads = sync.Pool{New: func() any { return new([]byte) }}
+// requestBuffers pools the buffers in which request headers and small bodies are assembled.
+var requestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // attempt sends the exchange's request to one broker and awaits the response. A waiting fetch frees its slot.
-func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker, call *upstream.Call, body []byte, wait time.Duration, deadline time.Time) (*upstream.Response, upstream.Progress, error) {
-	begin := time.Now()
-	f, err := g.send(ex, tok, b, call, body, begin, wait, deadline)
+func (g *Gateway) attempt(
+	ex *exchange, tok *upstream.Token, b *upstream.Broker, call *upstream.Call, body []byte, wait time.Duration, deadline time.Time,
+) (*upstream.Response, upstream.Progress, error) {
+	start := time.Now()
+	sent, err := g.send(ex, tok, b, call, body, start, wait, deadline)
 	if err != nil {
 		return nil, upstream.Unsent, err
 	}
 	if wait > 0 {
 		ex.leaveSlot()
 	}
-	a, progress, err := awaitResponse(f)
+	resp, progress, err := awaitResponse(sent)
 	if err == nil && wait == 0 {
-		g.metrics.upstreamTime.observe(ex.route, a.Received.Sub(begin))
+		g.metrics.upstreamTime.observe(ex.route, resp.Received.Sub(start))
 	}
-	return a, progress, err
+	return resp, progress, err
 }
 
 // send sends the request to one broker. After an error, no byte was sent.
-func (g *Gateway) send(ex *exchange, tok *upstream.Token, b *upstream.Broker, call *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (f *upstream.Request, err error) {
+func (g *Gateway) send(
+	ex *exchange, tok *upstream.Token, b *upstream.Broker, call *upstream.Call, body []byte,
+	now time.Time, wait time.Duration, deadline time.Time,
+) (sent *upstream.Request, err error) {
 	span := ex.span.Child("upstream", tracing.Client)
-	buf := heads.Get().(*[]byte)
+	buf := requestBuffers.Get().(*[]byte)
 	defer func() {
 		poison.Bytes(*buf)
-		heads.Put(buf)
+		requestBuffers.Put(buf)
 	}()
-	*buf = appendHead((*buf)[:0], ex, tok, span, b.Host, wait, len(body))
+	*buf = appendRequestHeaders((*buf)[:0], ex, tok, span, b.Host, wait, len(body))
 	if len(body) <= smallBody {
-		*buf, body = append(*buf, body...), nil
+		*buf = append(*buf, body...)
+		body = nil
 	}
 	if body == nil && multiplexable(ex.route.Op) && ex.next == nil {
-		f, err = b.SendSmall(*buf, now, deadline)
+		sent, err = b.SendSmall(*buf, now, deadline)
 	} else {
-		f, err = b.Send(call, *buf, body, now, deadline)
+		sent, err = b.Send(call, *buf, body, now, deadline)
 	}
 	switch {
 	case err == nil:
-		f.Span = span
+		sent.Span = span
 	case span.Sampled():
 		endAttempt(span, b, nil, upstream.Unsent, err)
 	}
-	return f, err
+	return sent, err
 }
 
 // multiplexable reports whether a small request of this kind always has a short response.
@@ -102,16 +128,16 @@ func multiplexable(op wire.Op) bool {
 }
 
 // awaitResponse waits for the response headers and ends the span of the attempt.
-func awaitResponse(f *upstream.Request) (*upstream.Response, upstream.Progress, error) {
-	a, progress, err := f.Wait()
-	if f.Span.Sampled() {
-		endAttempt(f.Span, f.Broker, a, progress, err)
+func awaitResponse(sent *upstream.Request) (*upstream.Response, upstream.Progress, error) {
+	resp, progress, err := sent.Wait()
+	if sent.Span.Sampled() {
+		endAttempt(sent.Span, sent.Broker, resp, progress, err)
 	}
-	return a, progress, err
+	return resp, progress, err
 }
 
-// unanswered returns the error for a request that a broker may have received, but did not respond to.
-func unanswered(err error) *wire.Error {
+// noResponseError returns the error for a request that a broker may have received, but did not respond to.
+func noResponseError(err error) *wire.Error {
 	if upstream.IsTimeout(err) || err == upstream.ErrBrokerDead {
 		return wire.Wrap(wire.UpstreamTimeout, err)
 	}
@@ -120,20 +146,30 @@ func unanswered(err error) *wire.Error {
 
 // poolAndToken returns the cell's brokers and the token that identifies the tenant to them.
 func (g *Gateway) poolAndToken(ex *exchange) (*upstream.Pool, *upstream.Token, *wire.Error) {
-	snap := g.book.Snapshot()
-	p, err := g.pools.Get(snap, ex.cluster.Cell)
+	snap := g.cache.Snapshot()
+	pool, err := g.pools.Get(snap, ex.cluster.Cell)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.BrokerUnavailable, err)
 	}
-	hidePayloads := !auth.SeesPayloads(snap, &ex.principal, ex.cluster) && !ex.seesKVValues(snap)
-	if hidePayloads && ex.principal.Restricted() {
-		hidePayloads = !ex.seesNamedPayloads()
-	}
+	hidePayloads := !ex.seesPayloads(snap)
 	tok, err := g.tokens.Get(ex.cluster, ex.route.Access, ex.subject, hidePayloads, ex.start)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.Internal, err)
 	}
-	return p, tok, nil
+	return pool, tok, nil
+}
+
+// seesPayloads reports whether the broker's response may contain message payloads or KV values.
+func (ex *exchange) seesPayloads(snap *plans.Snapshot) bool {
+	if auth.SeesPayloads(snap, &ex.principal, ex.cluster) || ex.seesKVValues(snap) {
+		return true
+	}
+	return ex.principal.Restricted() && ex.seesNamedPayloads()
+}
+
+// seesKVValues reports a KV request by a producer. Producers may not read messages, but compare-and-set needs values.
+func (ex *exchange) seesKVValues(snap *plans.Snapshot) bool {
+	return ex.route.Feature() == wire.FeatureKV && auth.Allow(snap, &ex.principal, ex.cluster, wire.ClassProduce) == nil
 }
 
 // endCanceled responds to a waiting request that lost its authorization, or whose client hung up.
@@ -147,11 +183,11 @@ func (g *Gateway) endCanceled(ctx *fasthttp.RequestCtx, c *clientConn, cause err
 	g.finishHungUp(ctx, &c.ex)
 }
 
-// lost responds to a request that was sent but got no response, so its outcome is unknown.
-func (g *Gateway) lost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *quota.Ask) {
+// refuseLost responds to a request that was sent but got no response, so its outcome is unknown.
+func (g *Gateway) refuseLost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *quota.Ask) {
 	ex := &c.ex
 	g.metrics.upstreamErrors.WithLabelValues(faultKind(upstream.Sent, err)).Inc()
-	e := unanswered(err)
+	e := noResponseError(err)
 	if ex.pops() {
 		g.degrade(ctx, c, e)
 		return
@@ -161,6 +197,7 @@ func (g *Gateway) lost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *
 	g.refuse(ctx, c, e)
 }
 
+// faultKind returns the metric label of a failed attempt.
 func faultKind(progress upstream.Progress, err error) string {
 	switch {
 	case progress == upstream.Unsent:
@@ -174,24 +211,24 @@ func faultKind(progress upstream.Progress, err error) string {
 }
 
 // conclude settles the admission by the broker's response, and relays the response.
-func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Response, ask *quota.Ask) {
-	ex, status := &c.ex, a.Status()
-	ex.addBrokerWarnings(a)
+func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstream.Response, ask *quota.Ask) {
+	ex, status := &c.ex, resp.Status()
+	ex.addBrokerWarnings(resp)
 	switch {
-	case ex.foundNothing(a): // forwardWithoutSlot responds
-		a.Discard()
+	case ex.foundNothing(resp): // forwardWithoutSlot responds
+		resp.Discard()
 		return
-	case ex.pops() && (failed(a) || degraded(a)):
-		g.degrade(ctx, c, failure(a))
-		a.Discard()
+	case ex.pops() && (failed(resp) || degraded(resp)):
+		g.degrade(ctx, c, failure(resp))
+		resp.Discard()
 		return
 	case status == fasthttp.StatusUnauthorized:
-		e := failure(a)
-		a.Discard()
+		e := failure(resp)
+		resp.Discard()
 		g.refund(ex)
 		g.refuse(ctx, c, e)
 		return
-	case status >= 500 && saysNone(a):
+	case status >= 500 && hadNoEffect(resp):
 		g.refund(ex)
 	case status >= 500:
 		g.settleUnknown(ex, ask.PayloadBytes)
@@ -201,60 +238,105 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.
 			g.gate.Resync(ex.cluster) // the broker's counts of queues and partitions differ from this gateway's
 		}
 	case ex.route.Op == wire.OpTransaction, ask.Cost == wire.CostReplay:
-		g.settleStored(ex, a, ask)
+		g.settleStored(ex, resp, ask)
 	default:
-		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask), Delivered: delivered(ex, a)})
-		if n := delivered(ex, a); n > 0 {
-			ex.load.Demand.Delivered(n, a.Received)
-		}
-		switch ex.route.Op {
-		case wire.OpDeleteQueue:
-			g.gate.QueueDeleted(ex.cluster, ex.params[0])
-		case wire.OpClearQueue:
-			g.gate.Resync(ex.cluster) // partitions were deleted
+		g.settleSuccess(ex, resp, ask)
+	}
+	if ex.next != nil {
+		if handled := g.concludeNext(ctx, c, resp); handled {
+			return
 		}
 	}
-	if ex.next == nil || !g.concludeNext(ctx, c, a) {
-		g.relay(ctx, c, a)
+	g.relay(ctx, c, resp)
+}
+
+// settleSuccess settles a successful request by the counts in its response, and reports deleted names to the limiter.
+func (g *Gateway) settleSuccess(ex *exchange, resp *upstream.Response, ask *quota.Ask) {
+	outcome := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(resp, ask), Delivered: delivered(ex, resp)}
+	g.settle(ex, outcome)
+	if outcome.Delivered > 0 {
+		ex.load.Demand.Delivered(outcome.Delivered, resp.Received)
+	}
+	switch ex.route.Op {
+	case wire.OpDeleteQueue:
+		g.gate.QueueDeleted(ex.cluster, ex.params[0])
+	case wire.OpClearQueue:
+		g.gate.Resync(ex.cluster) // partitions were deleted
 	}
 }
 
+// settleStored settles a successful transaction, replay or redrive by the header in which the broker reports how many
+// messages it stored. One that stored none may still have created queues or partitions.
+func (g *Gateway) settleStored(ex *exchange, resp *upstream.Response, ask *quota.Ask) {
+	header := &resp.HTTP.Header
+	if ex.redrive != nil {
+		ex.redrive.id, _ = uuid.ParseBytes(header.Peek(wire.HeaderRedrive))
+	}
+	outcome := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(resp, ask)}
+	stored, err := strconv.Atoi(string(header.Peek(wire.HeaderStored)))
+	if err == nil { // without the header, everything counts as stored
+		outcome.Stored = stored > 0
+		if ask.Cost == wire.CostReplay {
+			outcome.Returned = stored
+		}
+	}
+	if outcome.Stored {
+		g.settle(ex, outcome)
+		return
+	}
+	g.settle(ex, quota.Outcome{})
+	if len(ask.Pairs) > 0 {
+		g.gate.Resync(ex.cluster)
+	}
+}
+
+// skipped returns how many pushed messages the broker did not store: duplicates and failed items.
+func skipped(resp *upstream.Response, ask *quota.Ask) int {
+	stored, err := fasthttp.ParseUint(resp.HTTP.Header.Peek(wire.HeaderStored))
+	if err != nil {
+		return 0
+	}
+	return max(0, ask.Messages-stored)
+}
+
 // delivered returns the number of first deliveries that a broker reports. Without that header nothing is charged.
-func delivered(ex *exchange, a *upstream.Response) int {
+func delivered(ex *exchange, resp *upstream.Response) int {
 	if ex.next != nil {
 		return 0 // they are charged to the pop
 	}
-	n, _ := fasthttp.ParseUint(a.HTTP.Header.Peek(wire.HeaderDelivered))
+	n, _ := fasthttp.ParseUint(resp.HTTP.Header.Peek(wire.HeaderDelivered))
 	return max(0, n)
 }
 
 // outcomeNone is how a broker says in an error body that nothing happened.
 var outcomeNone = []byte(`"outcome":"none"`)
 
-// saysNone reports whether an error response states that nothing was stored or moved.
-func saysNone(a *upstream.Response) bool { return bytes.Contains(a.Peek(), outcomeNone) }
+// hadNoEffect reports whether an error response states that nothing was stored or moved.
+func hadNoEffect(resp *upstream.Response) bool { return bytes.Contains(resp.Peek(), outcomeNone) }
 
 // failed reports whether a response is an error of the broker rather than of the request.
-func failed(a *upstream.Response) bool {
-	return a.Status() >= 500 && !refusesEphemeral(a) || a.Status() == fasthttp.StatusUnauthorized
+func failed(resp *upstream.Response) bool {
+	serverError := resp.Status() >= 500 && !refusesEphemeral(resp)
+	return serverError || resp.Status() == fasthttp.StatusUnauthorized
 }
 
-// degraded reports the empty response to a poll that its broker could not serve.
-func degraded(a *upstream.Response) bool { return a.HTTP.Header.Peek(wire.HeaderDegraded) != nil }
+// degraded reports whether resp is the empty response to a poll that its broker could not serve.
+func degraded(resp *upstream.Response) bool { return resp.HTTP.Header.Peek(wire.HeaderDegraded) != nil }
 
 // failure converts a failed or degraded response to an error. A 401 rejects the gateway's token, not the client's credential.
-func failure(a *upstream.Response) *wire.Error {
-	if a.Status() == fasthttp.StatusUnauthorized {
+func failure(resp *upstream.Response) *wire.Error {
+	if resp.Status() == fasthttp.StatusUnauthorized {
 		return wire.Wrap(wire.BadGateway, errors.New("the broker refused the gateway's token"))
 	}
-	reason := a.DegradedReason()
+	reason := resp.DegradedReason()
 	switch {
 	case dbfault.Labels[dbfault.Fault(reason)] != "":
 		return wire.Errorf(wire.DatabaseUnavailable, "%s", reason).Because(errors.New(reason))
-	case degraded(a):
+	case degraded(resp):
 		return wire.Wrap(wire.BrokerOverloaded, errors.New(reason))
 	}
-	return wire.Wrap(codeOfResponse(a.Status(), a.Peek()), fmt.Errorf("the broker answered %d", a.Status()))
+	code := codeOfResponse(resp.Status(), resp.Peek())
+	return wire.Wrap(code, fmt.Errorf("the broker answered %d", resp.Status()))
 }
 
 // degrade ends a pop that its cell cannot serve with an empty response, because Queen's consumers stop for good after a
@@ -262,7 +344,8 @@ func failure(a *upstream.Response) *wire.Error {
 // client that polls again at once.
 func (g *Gateway) degrade(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
-	if ex.cause = e.Unwrap(); ex.noSlot != nil && ex.admission != nil {
+	ex.cause = e.Unwrap()
+	if ex.noSlot != nil && ex.admission != nil {
 		return // forwardWithoutSlot responds
 	}
 	g.settle(ex, quota.Outcome{})
@@ -276,7 +359,7 @@ func (g *Gateway) degradedReason(ex *exchange, e *wire.Error) string {
 	if e.Code == wire.DatabaseUnavailable {
 		return e.Text()
 	}
-	if pool, err := g.pools.Get(g.book.Snapshot(), ex.cluster.Cell); err == nil {
+	if pool, err := g.pools.Get(g.cache.Snapshot(), ex.cluster.Cell); err == nil {
 		if fault := pool.DatabaseFault(); fault != dbfault.None {
 			return string(fault)
 		}
@@ -305,47 +388,11 @@ func (g *Gateway) noContent(ctx *fasthttp.RequestCtx, c *clientConn, code wire.C
 	g.finish(&c.ex, fasthttp.StatusNoContent, code, "", 0)
 }
 
-// skipped is how many pushed messages the broker says that it did not store: duplicates and failed items.
-func skipped(a *upstream.Response, ask *quota.Ask) int {
-	stored, err := fasthttp.ParseUint(a.HTTP.Header.Peek(wire.HeaderStored))
-	if err != nil {
-		return 0
-	}
-	return max(0, ask.Messages-stored)
-}
-
-// settleStored settles a successful transaction, replay or redrive by the header in which the broker reports how many
-// messages it stored. One that stored none may still have created queues or partitions.
-func (g *Gateway) settleStored(ex *exchange, a *upstream.Response, ask *quota.Ask) {
-	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask)} // if the header is missing
-	if ex.redrive != nil {
-		ex.redrive.id, _ = uuid.ParseBytes(a.HTTP.Header.Peek(wire.HeaderRedrive))
-	}
-	if n, err := strconv.Atoi(string(a.HTTP.Header.Peek(wire.HeaderStored))); err == nil {
-		o.Stored = n > 0
-		if ask.Cost == wire.CostReplay {
-			o.Returned = n
-		}
-	}
-	if o.Stored {
-		g.settle(ex, o)
-		return
-	}
-	g.settle(ex, quota.Outcome{})
-	if len(ask.Pairs) > 0 {
-		g.gate.Resync(ex.cluster)
-	}
-}
-
-// seesKVValues reports a KV request by a producer. Producers may not read messages, but compare-and-set needs values.
-func (ex *exchange) seesKVValues(snap *plans.Snapshot) bool {
-	return ex.route.Feature() == wire.FeatureKV && auth.Allow(snap, &ex.principal, ex.cluster, wire.ClassProduce) == nil
-}
-
 // errFull refuses a request that got no in-flight slot in time.
 func errFull() *wire.Error {
 	return &wire.Error{
-		Code: wire.GatewayOverloaded, Detail: "too many requests are waiting for a broker; retry later", RetryAfter: time.Second, Outcome: wire.OutcomeNone,
+		Code: wire.GatewayOverloaded, Detail: "too many requests are waiting for a broker; retry later",
+		RetryAfter: time.Second, Outcome: wire.OutcomeNone,
 	}
 }
 
@@ -356,11 +403,12 @@ func (ex *exchange) enterSlot(d time.Duration, quit <-chan struct{}) bool {
 	return ex.slotted
 }
 
+// priority returns the request's rank among those that wait for an in-flight slot.
 func (ex *exchange) priority() capacity.Priority {
 	switch {
-	case ex.route.Cost == wire.CostSettle || ex.route.Cost == wire.CostMixed && ex.acks:
+	case ex.route.Cost == wire.CostSettle, ex.route.Cost == wire.CostMixed && ex.acks:
 		return capacity.PriorityAck
-	case ex.route.Cost == wire.CostDelivery || fetches(ex.route):
+	case ex.route.Cost == wire.CostDelivery, fetches(ex.route):
 		return capacity.PriorityPop
 	}
 	return capacity.PriorityPush

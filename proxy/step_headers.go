@@ -11,55 +11,59 @@ import (
 )
 
 // checkHeaders validates the request line and headers, identifies the client and matches the route. It sets ex.local
-// for a request that needs no credential and no broker.
-func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
-	if e = netconn.CheckVersion(rh); e != nil {
-		return e
-	}
-	if ex.headers, e = edge.ParseHeaders(rh.RawHeaders(), rh.IsHTTP11(), g.cfg.MaxHeaders); e != nil {
-		return e
-	}
-	if ex.headers.Origin != "" {
-		ex.target = g.hosts.locate(ex, g.book.Snapshot()) // refusals before authentication need CORS headers too
-	}
-	e = g.acceptor.ApplyForwarded(rh, &ex.client)
-	ex.hsts = g.wantsHSTS(ex)
-	if e != nil {
+// for a request that needs no credential and no broker. A mount skips the later steps, so its declared body is checked here.
+func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
+	if e := g.parseHeaders(rh, ex); e != nil {
 		return e
 	}
 	if g.needsRedirect(rh, ex) {
 		ex.local = (*Gateway).serveRedirect
 		return nil
 	}
-	e = g.classify(rh, ex)
-	switch {
-	case ex.mount != nil:
-		ex.local, ex.method, ex.load = (*Gateway).serveMount, string(rh.Method()), &g.mountLoad
+
+	routeErr := g.matchRoute(rh, ex)
+	if ex.mount != nil {
+		ex.local = (*Gateway).serveMount
+		ex.method = string(rh.Method())
+		ex.load = &g.mountLoad
 		return g.bodies.checkDeclaredBody(rh, ex)
-	case isPreflight(rh, ex):
+	}
+	if isPreflight(rh, ex) { // no route has the method OPTIONS, so routeErr does not count
 		ex.local = (*Gateway).servePreflight
 		return nil
 	}
-	if g.tracer != nil {
+	if g.tracer != nil { // a request without a route is traced too
 		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.headers.Traceparent, false)
 	}
-	if e == nil && isPublic(ex.route) {
-		ex.local = (*Gateway).openAPI
+	if routeErr != nil {
+		return routeErr
 	}
+	if isPublic(ex.route) {
+		ex.local = (*Gateway).serveOpenAPI
+	}
+	return nil
+}
+
+// parseHeaders sets ex.headers and ex.client, and what a refusal needs for its CORS and HSTS headers.
+func (g *Gateway) parseHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
+	if e := netconn.CheckVersion(rh); e != nil {
+		return e
+	}
+	ex.headers, e = edge.ParseHeaders(rh.RawHeaders(), rh.IsHTTP11(), g.cfg.MaxHeaders)
+	if e != nil {
+		return e
+	}
+	if ex.headers.Origin != "" {
+		ex.target = g.hosts.locate(ex, g.cache.Snapshot())
+	}
+	e = g.acceptor.ApplyForwarded(rh, &ex.client)
+	ex.hsts = g.wantsHSTS(ex)
 	return e
 }
 
-// checkConditions refuses conditional headers on a route that would ignore them.
-func (ex *exchange) checkConditions() *wire.Error {
-	if !ex.headers.Conditional {
-		return nil
-	}
-	return ex.route.CheckConditionHeaders()
-}
-
-// classify matches the route and parses its parameters and query. Later steps use only those, never the raw target. A route
-// that is not for clients gets the same response as an unknown path.
-func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
+// matchRoute sets ex.mount, or ex.route with its parsed parameters and query. Later steps use only those, never the raw target.
+// A route that is not for clients gets the same response as an unknown path.
+func (g *Gateway) matchRoute(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
 	target := rh.RequestURI()
 	if len(target) > g.cfg.MaxTargetBytes {
 		return &wire.Error{Code: wire.TargetTooLong, Close: true}
@@ -68,16 +72,13 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 	if e != nil {
 		return e
 	}
-	if ex.mount = g.findMount(ex, path); ex.mount != nil {
+	ex.mount = g.findMount(ex, path)
+	if ex.mount != nil {
 		return nil
 	}
 	route, params, err := wire.Match(string(rh.Method()), path)
 	if err != nil {
-		e := wire.AsError(err)
-		if e.Code == wire.NoSuchRoute || e.Code == wire.MethodNotAllowed && !served(e.Allow, path) {
-			e = &wire.Error{Code: wire.RouteBlocked}
-		}
-		return e
+		return hideBlockedRoutes(wire.AsError(err), path)
 	}
 	if route.Class == wire.ClassBlocked {
 		return &wire.Error{Code: wire.RouteBlocked}
@@ -86,24 +87,47 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 	if ex.headers.HasBody && route.Method == fasthttp.MethodGet {
 		return edge.Malformed("a GET has no body")
 	}
-	if route.Cost == wire.CostDelivery {
-		if err = ex.parsePop(query); err != nil {
+	return g.parseQuery(ex, query)
+}
+
+// hideBlockedRoutes replaces an error of wire.Match that would show whether a path has a blocked route or none.
+func hideBlockedRoutes(e *wire.Error, path []byte) *wire.Error {
+	onlyBlocked := e.Code == wire.MethodNotAllowed && !hasClientRoute(e.Allow, path)
+	if e.Code == wire.NoSuchRoute || onlyBlocked {
+		return &wire.Error{Code: wire.RouteBlocked}
+	}
+	return e
+}
+
+// hasClientRoute reports whether clients may use any of the methods in allow on a path.
+func hasClientRoute(allow string, path []byte) bool {
+	for method := range strings.SplitSeq(allow, ", ") {
+		route, _, err := wire.Match(method, path)
+		if err == nil && route.Class != wire.ClassBlocked {
+			return true
+		}
+	}
+	return false
+}
+
+// parseQuery validates the query, and keeps in the exchange what the route uses of it.
+func (g *Gateway) parseQuery(ex *exchange, query []byte) *wire.Error {
+	route := ex.route
+	switch {
+	case route.Cost == wire.CostDelivery:
+		if err := ex.parsePop(query); err != nil {
 			return wire.AsError(err)
 		}
 		g.limitWait(&ex.pop)
-		return nil
-	}
-	if route.Op == wire.OpAck || route.Op == wire.OpAckBatch || route.Op == wire.OpTransaction {
+	case route.Op == wire.OpAck, route.Op == wire.OpAckBatch, route.Op == wire.OpTransaction:
 		return g.parseNext(ex, query)
-	}
-	if route.Op == wire.OpPush {
-		spools, err := wire.SpoolAllowed(query)
-		if !spools {
+	case route.Op == wire.OpPush:
+		maySpool, err := wire.SpoolAllowed(query)
+		if !maySpool {
 			ex.query = noSpoolQuery
 		}
 		return wire.AsError(err)
-	}
-	if !usesBody(route.Op) || route.Destructive() || route.Feature() == wire.FeatureKV { // other routes with a body ignore their query
+	case !usesBody(route.Op), route.Destructive(), route.Feature() == wire.FeatureKV: // other routes with a body ignore their query
 		if _, ok := edge.AppendQuery(nil, query); !ok {
 			return &wire.Error{Code: wire.InvalidRequest, Detail: "the query has an invalid escape"}
 		}
@@ -123,12 +147,10 @@ func (g *Gateway) limitWait(q *wire.PopQuery) {
 // noSpoolQuery is the only query that a push is forwarded with.
 var noSpoolQuery = []byte("spool=false")
 
-// served reports whether clients may use any of the methods in allow on a path.
-func served(allow string, path []byte) bool {
-	for method := range strings.SplitSeq(allow, ", ") {
-		if r, _, err := wire.Match(method, path); err == nil && r.Class != wire.ClassBlocked {
-			return true
-		}
+// checkConditions refuses conditional headers on a route that would ignore them.
+func (ex *exchange) checkConditions() *wire.Error {
+	if !ex.headers.Conditional {
+		return nil
 	}
-	return false
+	return ex.route.CheckConditionHeaders()
 }

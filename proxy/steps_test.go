@@ -103,6 +103,28 @@ func TestFirstRefusalInEvaluationOrderWins(t *testing.T) {
 	}
 }
 
+// The request rate is checked before the body is parsed, and the message rate afterwards.
+func TestAMalformedPushWhileARateIsSpent(t *testing.T) {
+	t.Parallel()
+	for rate, c := range map[string]struct {
+		limits plans.Limits
+		status int
+	}{
+		"requests": {plans.Limits{RequestsPerSecond: one(0.001), RequestsBurst: one(1.0)}, 429},
+		"messages": {plans.Limits{MessagesPerSecond: one(0.001), MessagesBurst: one(1.0)}, 400},
+	} {
+		w := setup(t, options{facts: func(w *world) { w.cluster.Limits = c.limits }})
+		for _, want := range []int{201, 429} {
+			if r := w.ask(w.push(aPush)); r.StatusCode != want {
+				t.Fatalf("%s: a valid push got %d %q, want %d", rate, r.StatusCode, r.body, want)
+			}
+		}
+		if r := w.ask(w.push("{")); r.StatusCode != c.status {
+			t.Errorf("%s: got %d %q, want %d", rate, r.StatusCode, r.body, c.status)
+		}
+	}
+}
+
 func TestLimitedResponsesHaveLimitHeaders(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{facts: func(w *world) {

@@ -38,7 +38,7 @@ func (g *Gateway) explainStorage(ex *exchange, e *wire.Error) {
 	if err != nil {
 		g.log.Debug("cannot find the cause of a storage refusal", "cluster", c.Slug, "err", err)
 	} else if e.Limit.Used > 0 {
-		mayRead := auth.Allow(g.book.Snapshot(), &ex.principal, c, wire.ClassRead) == nil
+		mayRead := auth.Allow(g.cache.Snapshot(), &ex.principal, c, wire.ClassRead) == nil
 		e.Detail += ". " + cause.describe(int64(e.Limit.Used), mayRead)
 	}
 }

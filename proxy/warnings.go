@@ -56,8 +56,14 @@ func (g *Gateway) linkError(r *fasthttp.Response) {
 	if wire.Code(code).Text() == "" {
 		return
 	}
-	end := "\"}\n"[:2+len(body)-len(object)]
-	r.SwapBody(append(append(append(object[:len(object)-1], docsMember...), code...), end...))
+	linked := object[:len(object)-1] // without the closing brace
+	linked = append(linked, docsMember...)
+	linked = append(linked, code...)
+	linked = append(linked, `"}`...)
+	if hadNewline := len(body) > len(object); hadNewline {
+		linked = append(linked, '\n')
+	}
+	r.SwapBody(linked)
 }
 
 // linkWarnings adds a Link header to a response that has warnings.

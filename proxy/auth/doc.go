@@ -1,4 +1,5 @@
-// Package auth turns a credential into a principal, and says what a principal may do.
+// Package auth turns a credential into a principal, and says what a principal may do. roles.go has the table of roles and
+// scopes.
 //
 // Applications should not use this package; it is part of the gateway.
 //

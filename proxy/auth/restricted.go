@@ -18,15 +18,16 @@ func (p *Principal) Restricted() bool {
 
 // AllowNeed is Allow for a principal that is Restricted: its restricted rights count if they have the name in n.
 func AllowNeed(p *Principal, c *plans.Cluster, n restrict.Need) error {
-	if int(n.Class) >= len(grants) || grants[n.Class] == (grant{}) {
+	need, ok := grantFor(n.Class)
+	if !ok {
 		return errNeverAllowed
 	}
-	return p.holdsNamed(c, grants[n.Class], n)
+	return p.holdsNamed(c, need, n)
 }
 
 // SeesPayloadsOf is SeesPayloads for a principal that is Restricted, and the name in n.
 func SeesPayloadsOf(p *Principal, c *plans.Cluster, n restrict.Need) bool {
-	return p.holdsNamed(c, payloads, n) == nil
+	return p.holdsNamed(c, payloadGrant, n) == nil
 }
 
 // holdsNamed is holds for a key, or a token of a tenant's issuer. A token's rules add up, but one rule must have both the right

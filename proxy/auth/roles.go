@@ -11,7 +11,139 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Refusals are made once: they carry nothing of the request.
+// grants says who may use each class of route: an API key with one of the scopes, or a user with one of the roles. A rule of a
+// tenant's issuer may give either. Every route has one class, in the route table of package wire. Nobody may use a class that
+// is missing here.
+//
+// Roles are not ranked: a producer may not consume, and a consumer may not push. The admin role may do everything, but the
+// admin scope allows neither producing nor consuming.
+//
+// An operation in a body also needs its own class. For example, a transaction that acknowledges needs ClassConsume too, and a
+// stream cycle that pushes needs ClassProduce.
+var grants = [...]grant{
+	// Push, also to an ephemeral queue or through Kafka; run a transaction; schedule a timer; write a KV key; acquire or renew
+	// a lock.
+	wire.ClassProduce: {
+		scopes: plans.ScopeProduce,
+		roles:  rolesOf(plans.RoleAdmin, plans.RoleProducer),
+	},
+	// Cancel a timer; delete a KV key; release a lock.
+	wire.ClassProduceOrAdmin: {
+		scopes: plans.ScopeProduce | plans.ScopeAdmin,
+		roles:  rolesOf(plans.RoleAdmin, plans.RoleProducer),
+	},
+	// Pop, fetch, acknowledge and extend a lease; consume through Kafka; run a stream query; add a trace event.
+	wire.ClassConsume: {
+		scopes: plans.ScopeConsume,
+		roles:  rolesOf(plans.RoleAdmin, plans.RoleConsumer),
+	},
+	// Retry or cancel a job.
+	wire.ClassConsumeOrAdmin: {
+		scopes: plans.ScopeConsume | plans.ScopeAdmin,
+		roles:  rolesOf(plans.RoleAdmin, plans.RoleConsumer),
+	},
+	// Configure, clear or delete a queue; seek, pause or delete a consumer group; dead-letter a message; replay or delete dead
+	// letters; change or run a schedule; delete a stream query.
+	wire.ClassQueueAdmin: {
+		scopes: plans.ScopeAdmin,
+		roles:  rolesOf(plans.RoleAdmin),
+	},
+	// List and inspect queues, groups, messages, jobs, dead letters, timers, schedules, traces and statistics. Payloads are
+	// hidden without payloadGrant.
+	wire.ClassRead: {
+		scopes: readScopes,
+		roles:  everyRole,
+	},
+	// Read Kafka offsets and groups.
+	wire.ClassConsumeOrRead: {
+		scopes: readScopes | plans.ScopeConsume,
+		roles:  everyRole,
+	},
+	// Read KV keys and locks; log in to the Kafka listener and list its topics.
+	wire.ClassAnyRole: {
+		scopes: readScopes | plans.ScopeProduce | plans.ScopeConsume,
+		roles:  everyRole,
+	},
+}
+
+// payloadGrant says who sees payloads in the responses of read routes. Consumers do, because a pop shows them the same payloads.
+// Producers do not, but the gateway lets them see KV values, which compare-and-set needs.
+var payloadGrant = grant{
+	scopes: plans.ScopeReadPayload | plans.ScopeConsume,
+	roles:  rolesOf(plans.RoleAdmin, plans.RoleConsumer),
+}
+
+const readScopes = plans.ScopeRead | plans.ScopeReadPayload | plans.ScopeAdmin
+
+var everyRole = rolesOf(plans.RoleAdmin, plans.RoleProducer, plans.RoleConsumer, plans.RoleViewer)
+
+// grant lists the scopes and the roles that allow something. Any one of them is enough.
+type grant struct {
+	scopes plans.Scope
+	roles  roleSet
+}
+
+// roleSet has a bit for each plans.Role.
+type roleSet uint8
+
+func rolesOf(roles ...plans.Role) (set roleSet) {
+	for _, r := range roles {
+		set |= 1 << r
+	}
+	return set
+}
+
+// grantFor returns the grant of a class, or false if nobody may use the class.
+func grantFor(class wire.Class) (grant, bool) {
+	if int(class) >= len(grants) {
+		return grant{}, false
+	}
+	found := grants[class]
+	return found, found != grant{}
+}
+
+// Allow returns nil if the principal may use a route of that class on the cluster, and otherwise wire.Forbidden. A blocked or
+// unknown class is never allowed. Safe for concurrent use; it does not allocate.
+func Allow(snap *plans.Snapshot, p *Principal, c *plans.Cluster, class wire.Class) error {
+	need, ok := grantFor(class)
+	if !ok {
+		return errNeverAllowed
+	}
+	return p.holds(snap, c, need)
+}
+
+// SeesPayloads reports whether the principal may see payloads on the cluster. Safe for concurrent use; it does not allocate.
+func SeesPayloads(snap *plans.Snapshot, p *Principal, c *plans.Cluster) bool {
+	return p.holds(snap, c, payloadGrant) == nil
+}
+
+// holds returns nil if the principal has one of the grant's scopes or roles on the cluster, and otherwise wire.Forbidden.
+func (p *Principal) holds(snap *plans.Snapshot, c *plans.Cluster, need grant) error {
+	if p.Key != nil || p.Foreign != nil { // their rights may be restricted to some queues; see restricted.go
+		return p.holdsNamed(c, need, restrict.Need{List: restrict.Unrestricted})
+	}
+	if p.Cluster != uuid.Nil && p.Cluster != c.ID {
+		return errOtherCluster
+	}
+	if p.Dashboard && snap.Operator(p.User) { // in the dashboard, an operator is admin of every cluster
+		return nil
+	}
+	if p.rolesOn(snap, c)&need.roles == 0 {
+		return errNoRole
+	}
+	return nil
+}
+
+// rolesOn returns a user's roles on the cluster: those that the token claims, or those in the snapshot if the token has no such
+// claim or predates a change of the user's roles.
+func (p *Principal) rolesOn(snap *plans.Snapshot, c *plans.Cluster) roleSet {
+	if p.Roles != nil && !p.issuedBefore(snap.RolesSince(p.User, c.ID)) {
+		return rolesOf(p.Roles...)
+	}
+	return rolesOf(snap.RoleOf(p.User, c.ID)...)
+}
+
+// The refusals are shared, since they contain nothing of the request.
 var (
 	errOtherCluster = wire.Errorf(wire.Forbidden, "the credential does not belong to this cluster")
 	errNoRole       = wire.Errorf(wire.Forbidden, "the user lacks the role for this")
@@ -22,84 +154,8 @@ var (
 // missingScopeErrors holds the refusal for each set of accepted scopes, so that refusing a key does not allocate.
 var missingScopeErrors = func() (errs [math.MaxUint8 + 1]error) {
 	for set := range errs {
-		errs[set] = wire.Errorf(wire.Forbidden, "the API key lacks the scope for this; use a key with the scope %s",
-			strings.Join(plans.Scope(set).Names(), " or "))
+		accepted := strings.Join(plans.Scope(set).Names(), " or ")
+		errs[set] = wire.Errorf(wire.Forbidden, "the API key lacks the scope for this; use a key with the scope %s", accepted)
 	}
 	return errs
 }()
-
-// grant is what a class asks for: any one of the scopes of a key, or any one of the roles of a user.
-type grant struct {
-	scopes plans.Scope
-	roles  roleSet
-}
-
-type roleSet uint8
-
-func rolesOf(roles ...plans.Role) (set roleSet) {
-	for _, r := range roles {
-		set |= 1 << r
-	}
-	return set
-}
-
-// grants lists what each route class requires. The admin scope implies reading, but neither producing nor consuming. A class
-// that is not here asks for what nobody has.
-var grants = [...]grant{
-	wire.ClassProduce:    {plans.ScopeProduce, rolesOf(plans.RoleAdmin, plans.RoleProducer)},
-	wire.ClassConsume:    {plans.ScopeConsume, rolesOf(plans.RoleAdmin, plans.RoleConsumer)},
-	wire.ClassQueueAdmin: {plans.ScopeAdmin, rolesOf(plans.RoleAdmin)},
-	wire.ClassRead: {
-		plans.ScopeRead | plans.ScopeReadPayload | plans.ScopeAdmin,
-		rolesOf(plans.RoleAdmin, plans.RoleProducer, plans.RoleConsumer, plans.RoleViewer),
-	},
-	wire.ClassAnyRole: {
-		plans.ScopeRead | plans.ScopeReadPayload | plans.ScopeAdmin | plans.ScopeProduce | plans.ScopeConsume,
-		rolesOf(plans.RoleAdmin, plans.RoleProducer, plans.RoleConsumer, plans.RoleViewer),
-	},
-	wire.ClassConsumeOrRead: {
-		plans.ScopeRead | plans.ScopeReadPayload | plans.ScopeAdmin | plans.ScopeConsume,
-		rolesOf(plans.RoleAdmin, plans.RoleProducer, plans.RoleConsumer, plans.RoleViewer),
-	},
-	wire.ClassProduceOrAdmin: {plans.ScopeProduce | plans.ScopeAdmin, rolesOf(plans.RoleAdmin, plans.RoleProducer)},
-	wire.ClassConsumeOrAdmin: {plans.ScopeConsume | plans.ScopeAdmin, rolesOf(plans.RoleAdmin, plans.RoleConsumer)},
-}
-
-// payloads is what shows its holder the payloads of messages where a route of reading answers with messages. Payloads are what
-// consuming is about, so who may consume may see them there too, and nobody else but by a scope for it.
-var payloads = grant{plans.ScopeReadPayload | plans.ScopeConsume, rolesOf(plans.RoleAdmin, plans.RoleConsumer)}
-
-// Allow decides whether the principal may use a route of that class on the cluster; nil or wire.Forbidden. A blocked or
-// unknown class is never allowed. Safe for concurrent use; it does not allocate.
-func Allow(snap *plans.Snapshot, p *Principal, c *plans.Cluster, class wire.Class) error {
-	if int(class) >= len(grants) || grants[class] == (grant{}) {
-		return errNeverAllowed
-	}
-	return p.holds(snap, c, grants[class])
-}
-
-// SeesPayloads reports whether the principal may see payloads on the cluster. Safe for concurrent use; it does not allocate.
-func SeesPayloads(snap *plans.Snapshot, p *Principal, c *plans.Cluster) bool {
-	return p.holds(snap, c, payloads) == nil
-}
-
-// holds decides whether the principal has on the cluster what is asked for; nil or wire.Forbidden.
-func (p *Principal) holds(snap *plans.Snapshot, c *plans.Cluster, need grant) error {
-	if p.Key != nil || p.Foreign != nil {
-		return p.holdsNamed(c, need, restrict.Need{List: restrict.Unrestricted})
-	}
-	if p.Cluster != uuid.Nil && p.Cluster != c.ID {
-		return errOtherCluster
-	}
-	if p.Dashboard && snap.Operator(p.User) {
-		return nil
-	}
-	roles := p.Roles
-	if roles == nil || p.issuedBefore(snap.RolesSince(p.User, c.ID)) {
-		roles = snap.RoleOf(p.User, c.ID)
-	}
-	if rolesOf(roles...)&need.roles == 0 {
-		return errNoRole
-	}
-	return nil
-}

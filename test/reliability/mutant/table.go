@@ -310,13 +310,13 @@ var All = append([]Mutant{
 	},
 	{
 		"a push that a broker refused keeps its places",
-		edit("proxy/step_forward.go", "	case status >= 500 && saysNone(a):\n		g.refund(ex)\n", "	case status >= 500 && saysNone(a):\n		ex.admission = nil\n"),
+		edit("proxy/step_forward.go", "	case status >= 500 && hadNoEffect(resp):\n		g.refund(ex)\n", "	case status >= 500 && hadNoEffect(resp):\n		ex.admission = nil\n"),
 		test("./proxy", "TestFailedPushReservesNoName"),
 	},
 	{
 		"a deleted queue keeps its place",
 		[]Edit{
-			{"proxy/step_forward.go", "			g.gate.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
+			{"proxy/step_forward.go", "		g.gate.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
 			{"quota/seed.go", "	return !early && g.ensureNames(ctx, c, true) == nil", "	return early && g.ensureNames(ctx, c, true) == nil"},
 		},
 		Kill{Run: gates("G3", "none", "-load", "20s"), Rule: "C5"}.
@@ -376,7 +376,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a pop hands on what its broker says",
-		edit("proxy/step_forward.go", "return a.Status() >= 500 &&", "return a.Status() >= 999 &&"),
+		edit("proxy/step_forward.go", "serverError := resp.Status() >= 500 &&", "serverError := resp.Status() >= 999 &&"),
 		Kill{Run: []string{
 			"-workloads", "G11", "-nemeses", "N4:errors", "-brokers", "3", "-gateways", "2", "-quiet", "3s", "-once=false", "-load", "50s",
 		}, Rule: "P1"}.
