@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/uuid"
 
-	_ "github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -109,13 +108,17 @@ func TestAllow(t *testing.T) {
 		{User: user, Cluster: w.other.ID, Roles: []plans.Role{plans.RoleAdmin}},
 	}
 	full := plans.ScopeProduce | plans.ScopeConsume | plans.ScopeAdmin | plans.ScopeRead
+	olderKey := &plans.Key{Cluster: &plans.Cluster{ID: w.cluster.ID}, Scopes: full}
+	claiming := func(c *plans.Cluster, roles ...plans.Role) Principal {
+		return Principal{User: user, Cluster: c.ID, Roles: roles}
+	}
 	for rule, c := range map[string]struct {
 		p     Principal
 		class wire.Class
 		ok    bool
 	}{
 		"a key of another cluster":                       {Principal{Key: &plans.Key{Cluster: w.other, Scopes: full}}, wire.ClassRead, false},
-		"a key of the cluster in an older snapshot":      {Principal{Key: &plans.Key{Cluster: &plans.Cluster{ID: w.cluster.ID}, Scopes: full}}, wire.ClassRead, true},
+		"a key of the cluster in an older snapshot":      {Principal{Key: olderKey}, wire.ClassRead, true},
 		"a key without scopes":                           {Principal{Key: &plans.Key{Cluster: w.cluster}}, wire.ClassRead, false},
 		"any of several roles is enough":                 {Principal{User: user}, wire.ClassConsume, true},
 		"roles on another cluster do not count":          {Principal{User: user}, wire.ClassProduce, false},
@@ -123,10 +126,10 @@ func TestAllow(t *testing.T) {
 		"nobody":                                         {Principal{}, wire.ClassRead, false},
 		"a token for this cluster":                       {Principal{User: user, Cluster: w.cluster.ID}, wire.ClassConsume, true},
 		"a token for another cluster":                    {Principal{User: user, Cluster: w.other.ID}, wire.ClassConsume, false},
-		"roles in the token count":                       {Principal{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleProducer}}, wire.ClassProduce, true},
-		"roles in the token replace the snapshot's":      {Principal{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleProducer}}, wire.ClassConsume, false},
-		"no roles in the token are none":                 {Principal{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{}}, wire.ClassRead, false},
-		"roles in the token do not reach other clusters": {Principal{User: user, Cluster: w.other.ID, Roles: []plans.Role{plans.RoleAdmin}}, wire.ClassRead, false},
+		"roles in the token count":                       {claiming(w.cluster, plans.RoleProducer), wire.ClassProduce, true},
+		"roles in the token replace the snapshot's":      {claiming(w.cluster, plans.RoleProducer), wire.ClassConsume, false},
+		"no roles in the token are none":                 {claiming(w.cluster, []plans.Role{}...), wire.ClassRead, false},
+		"roles in the token do not reach other clusters": {claiming(w.other, plans.RoleAdmin), wire.ClassRead, false},
 		"a class that does not exist":                    {Principal{Key: &plans.Key{Cluster: w.cluster, Scopes: full}}, wire.Class(200), false},
 	} {
 		err := Allow(w.snapshot(), &c.p, w.cluster, c.class)

@@ -61,9 +61,6 @@ var mayImport = map[string][]string{
 	"quota/internal/decide":    {"quota/internal/limit"},
 	"quota/internal/waitlist":  {"quota/internal/limit"},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule", "internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire"},
-	"proxy/cells":              {"proxy/internal/upstream", "plans", "quota", "wire", "internal/httpkit", "internal/kafkawire", "internal/usagewire"},
-	"proxy/internal/usage":     {"proxy/cells", "proxy/internal/capacity", "plans", "quota", "quota/meter", "wire", "internal/controlplane/audit", "internal/epoch", "internal/kafkawire", "internal/usagewire"},
 	"proxy/internal/capacity":  {"plans", "wire", "internal/controlplane/demand", "internal/fair"},
 	"proxy/internal/edge":      {"wire", "internal/fair", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
@@ -72,7 +69,6 @@ var mayImport = map[string][]string{
 	"proxy/login":              {"internal/bearer", "internal/fair", "internal/guessable", "proxy/auth", "wire", "internal/controlplane/eventtext", "internal/controlplane/mail", "internal/keyring", "internal/mailer", "internal/parse", "internal/pg"},
 	"proxy/auth":               {"proxy/internal/restrict", "plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"proxy/control":            {"internal/guessable", "proxy", "proxy/auth", "proxy/cells", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/controlplane/audit", "internal/controlplane/billing/...", "internal/controlplane/demand", "internal/controlplane/payment", "internal/controlplane/refusals", "internal/controlplane/eventtext", "internal/controlplane/monitor", "internal/controlplane/webhook", "internal/dnsname", "internal/findings", "internal/keyrules", "internal/controlplane/move", "internal/parse", "internal/pg", "internal/fair"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/netconn", "internal/fair", "internal/findings", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing", "internal/kafkawire"},
 	"broker/store":             {"internal/parse", "broker/internal/idlepoll", "broker/internal/dbwork", "broker/internal/dedup", "broker/internal/jobid", "broker/internal/joblist", "broker/internal/lease", "broker/segment", "wire", "internal/movewire", "internal/pg", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/fair"},
 	"broker/fuse":              {"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/lanes", "broker/store", "broker/segment", "wire", "internal/fair", "internal/kafkawire", "internal/pg", "internal/tracing"},
@@ -80,6 +76,26 @@ var mayImport = map[string][]string{
 	"broker/seal":              {},
 	"broker/park":              {"internal/small", "internal/fair"},
 	"broker/janitor":           {"broker/store", "internal/pg"},
+
+	"proxy": {
+		"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule",
+		"internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/fair", "internal/httpkit",
+		"internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire",
+	},
+	"proxy/cells": {
+		"proxy/internal/upstream", "plans", "quota", "wire", "internal/httpkit", "internal/kafkawire", "internal/usagewire",
+	},
+	"proxy/internal/usage": {
+		"proxy/cells", "proxy/internal/capacity", "plans", "quota", "quota/meter", "wire", "internal/controlplane/audit",
+		"internal/epoch", "internal/kafkawire", "internal/usagewire",
+	},
+	"proxy/control": {
+		"internal/guessable", "proxy", "proxy/auth", "proxy/cells", "proxy/login", "plans", "quota", "quota/meter", "wire",
+		"internal/controlplane/audit", "internal/controlplane/billing/...", "internal/controlplane/demand",
+		"internal/controlplane/payment", "internal/controlplane/refusals", "internal/controlplane/eventtext",
+		"internal/controlplane/monitor", "internal/controlplane/webhook", "internal/dnsname", "internal/findings",
+		"internal/keyrules", "internal/controlplane/move", "internal/parse", "internal/pg", "internal/fair",
+	},
 
 	"broker/internal/ephemeral": {"broker/internal/httpapi", "broker/store", "internal/httpkit", "internal/netconn", "wire", "internal/fair"},
 

@@ -310,7 +310,9 @@ var All = append([]Mutant{
 	},
 	{
 		"a push that a broker refused keeps its places",
-		edit("proxy/step_forward.go", "	case status >= 500 && hadNoEffect(resp):\n		g.refund(ex)\n", "	case status >= 500 && hadNoEffect(resp):\n		ex.admission = nil\n"),
+		edit("proxy/step_forward.go",
+			"	case status >= 500 && hadNoEffect(resp):\n		g.refund(ex)\n",
+			"	case status >= 500 && hadNoEffect(resp):\n		ex.admission = nil\n"),
 		test("./proxy", "TestFailedPushReservesNoName"),
 	},
 	{
