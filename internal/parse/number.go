@@ -1,8 +1,8 @@
 // Package parse reads the values that people type: durations, sizes, counts and host names. A value is understood, or
 // refused with an error that quotes it and says how to write it.
 //
-// The dashboard has the same parsers in TypeScript (dashboard/web/src/lib/parse.ts). Both are tested against the tables
-// in testdata, so a new spelling needs a row there and a change in both languages.
+// The dashboard has the parsers of durations, sizes, counts and rates in TypeScript too (dashboard/web/src/lib/parse.ts).
+// Both are tested against the tables in testdata, so a new spelling needs a row there and a change in both languages.
 package parse
 
 import (

@@ -29,7 +29,7 @@ func (cases table[T]) check(t *testing.T, parse func(string) (T, error)) {
 	}
 }
 
-// checkSharedTable runs testdata/NAME.json, which dashboard/web/tests/parse.spec.ts runs too.
+// checkSharedTable runs testdata/NAME.json. dashboard/web/tests/parse.spec.ts runs the tables of numbers too.
 func checkSharedTable[T comparable](t *testing.T, name string, parse func(string) (T, error)) {
 	t.Run(name, func(t *testing.T) {
 		data, err := os.ReadFile("testdata/" + name + ".json")

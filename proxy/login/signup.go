@@ -62,7 +62,7 @@ func (c *call) requestSignUp(in wire.EmailAddress) (wire.OK, error) {
 	}
 	email, err := parse.Email(in.Email)
 	if err != nil {
-		return done, badField("email", "must be an email address")
+		return done, badField("email", "is invalid: %v", err)
 	}
 	token, err := c.beginSignUp(email, "", "")
 	if err != nil {

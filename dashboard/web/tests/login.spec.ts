@@ -295,8 +295,10 @@ test('an address in any alphabet logs in, and is told when single sign-on remove
       await ui.go('Access', 'People');
       await ui.click('Invite member');
       await ui.submit('Invite', { Email: `Zoë <${email}>` });
-      await ui.expectError('before the @');
-      await ui.submit('Invite', { Email: email });
+      await ui.expectError('Email must be an email address');
+      await ui.submit('Invite', { Email: 'zoë@bücher_test' });
+      await ui.expectError('after the @');
+      await ui.submit('Invite', { Email: ' Zoë@Bücher.test ' });
       const link = await ui.field('Link').innerText();
       await ui.page.goto(link);
       await ui.submit('Accept invitation', { 'New password': password });

@@ -1,16 +1,7 @@
 import { expect, test } from '@playwright/test';
 import { readFileSync } from 'node:fs';
-import { parseEmail } from '../src/lib/email';
 import { readNames, showNames } from '../src/lib/names';
-import {
-  parseBytes,
-  parseCount,
-  parseDomain,
-  parseMilliseconds,
-  parseRate,
-  parseRateLimit,
-  parseSeconds,
-} from '../src/lib/parse';
+import { parseBytes, parseCount, parseMilliseconds, parseRate, parseRateLimit, parseSeconds } from '../src/lib/parse';
 import { taskCall } from '../src/lib/tasks';
 
 /** Each name has a table in internal/parse/testdata, which the Go parser passes too. */
@@ -21,8 +12,6 @@ const parsers: Record<string, (text: string) => unknown> = {
   seconds: parseSeconds,
   milliseconds: parseMilliseconds,
   bytes: parseBytes,
-  domain: parseDomain,
-  emails: parseEmail,
 };
 
 for (const [name, parse] of Object.entries(parsers)) {

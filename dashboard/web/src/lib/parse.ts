@@ -1,4 +1,4 @@
-// Reads typed durations, sizes, counts and host names, and throws an Error that says how to write what it cannot read.
+// Reads typed durations, sizes and counts, and throws an Error that says how to write what it cannot read.
 // It mirrors the Go package internal/parse; both are tested against the tables in that package's testdata.
 
 /** An exact fraction. */
@@ -161,21 +161,4 @@ export function parseBytes(text: string): number {
   const { total, hasUnit } = sum(text, sizes, 1);
   const [n, d] = total;
   return whole(text, hasUnit && n > d ? [(2n * n + d) / (2n * d), 1n] : total, ' of bytes');
-}
-
-// The last label starts with a letter, which rules out IP addresses.
-const domainPattern = /^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$/;
-
-/** Reads a public host name and returns it in lower-case ASCII (Punycode), without a trailing dot. */
-export function parseDomain(text: string): string {
-  let name = '';
-  try {
-    // URL converts to Punycode, but would also strip a port or a path.
-    const plain = !/[\r\n]/.test(text) && !/[\s:/\\?#@%]/.test(text.trim());
-    if (plain) name = new URL(`http://${text.trim()}`).hostname.replace(/\.$/, '');
-  } catch {
-    // refused below
-  }
-  if (name.length <= 253 && domainPattern.test(name)) return name;
-  throw new Error('want a host name such as queue.example.com, not a URL, port, wildcard or IP address');
 }

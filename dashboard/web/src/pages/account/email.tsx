@@ -1,5 +1,4 @@
-import { parseEmail } from '../../lib/email';
-import { Input, type Values } from '../../ui/form';
+import { Input } from '../../ui/form';
 
 const keyboard = { inputMode: 'email', autocapitalize: 'none' };
 
@@ -7,9 +6,3 @@ const keyboard = { inputMode: 'email', autocapitalize: 'none' };
 export const EmailInput = ({ autocomplete = 'off' }: { autocomplete?: 'off' | 'username' }) => (
   <Input name="email" label="Email" autocomplete={autocomplete} required {...keyboard} />
 );
-
-/** Reads an address that may get a new account. It is sent as typed, which also finds an account in an older spelling. */
-export function readNewEmail(values: Values) {
-  values.parsed('email', 'Email', parseEmail);
-  return values.text('email').trim();
-}

@@ -8,7 +8,7 @@ import { href, navigate, withQuery } from '../../lib/router';
 import { Loaded, Notice, Skeleton } from '../../ui/feedback';
 import { Form, Input, Select, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
-import { EmailInput, readNewEmail } from './email';
+import { EmailInput } from './email';
 import { ChangesTenant, NewPassword } from './links';
 import { CodeInput, useAuthenticate, useLoginOptions } from './login';
 
@@ -44,7 +44,7 @@ function RequestLink() {
       {options.mail && (
         <Form
           submit="Send link"
-          onSubmit={(values) => api.post('/auth/signup', { email: readNewEmail(values) }).then(() => setSent(true))}
+          onSubmit={(values) => api.post('/auth/signup', { email: values.text('email') }).then(() => setSent(true))}
         >
           <EmailInput autocomplete="username" />
         </Form>

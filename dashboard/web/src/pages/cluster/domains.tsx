@@ -1,7 +1,6 @@
 import { Globe } from 'lucide-preact';
 import { api } from '../../api/client';
 import { sentence } from '../../lib/format';
-import { parseDomain } from '../../lib/parse';
 import { ConfirmButton, FormButton, FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Input, type Values } from '../../ui/form';
@@ -96,7 +95,7 @@ function RowActions({ of: domain }: { of: Domain }) {
 
 function AddButton() {
   async function add(values: Values) {
-    const name = values.parsed('name', 'Host name', parseDomain);
+    const name = values.text('name');
     return <Records of={await api.post(url, { name })} />;
   }
   return (

@@ -11,7 +11,7 @@ import { ListTable, SearchList } from '../../ui/list';
 import { Table } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
 import { sessionColumns } from '../account/account';
-import { EmailInput, readNewEmail } from '../account/email';
+import { EmailInput } from '../account/email';
 import { linkResult, ResetPassword } from '../account/links';
 import { TwoFactorRule } from '../organization/two-factor';
 import { DeleteResource, ResourceLink } from './resource';
@@ -48,7 +48,7 @@ export function UserList() {
 function EditUser({ user }: { user?: User }) {
   async function save(values: Values) {
     const body = {
-      email: user ? undefined : readNewEmail(values),
+      email: user ? undefined : values.text('email'),
       reclaim_email: values.has('reclaim_email') || undefined,
       tenant: values.optional('tenant'),
       name: values.optional('name'),

@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import { session } from '../../api/session';
 import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Choices, Select, type Values } from '../../ui/form';
-import { EmailInput, readNewEmail } from '../account/email';
+import { EmailInput } from '../account/email';
 import { linkResult, ResetPassword } from '../account/links';
 import { RemovePerson } from './remove-person';
 import { aboutPerson, type PersonCluster, type PersonProps } from './tenant-api';
@@ -18,7 +18,7 @@ const roles = {
 /** `cluster` is the console API, or a cluster in the admin API. */
 export function InviteButton({ cluster, slug, role }: { cluster: string; slug: string; role: string }) {
   async function invite(values: Values) {
-    const body = { email: readNewEmail(values), role: values.text('role') };
+    const body = { email: values.text('email'), role: values.text('role') };
     const { email, link } = await api.post<Invite>(`${cluster}/invites`, body);
     return link ? linkResult(email, link) : `${email} already has an account and was added`;
   }
