@@ -1,13 +1,14 @@
 package tls
 
 import (
-	"bytes"
 	"crypto/tls"
 	"fmt"
 	"log/slog"
 	"os"
 	"sync"
 	"time"
+
+	"github.com/queengate/queengate/internal/textfile"
 )
 
 // Files is a certificate chain and its key in two PEM files. When either changes, the pair is read again; a pair that
@@ -75,12 +76,11 @@ func (f *Files) reload() error {
 	f.stamp = seen
 	var texts [2][]byte
 	for i, name := range []string{f.cert, f.key} {
-		text, err := os.ReadFile(name)
+		text, err := textfile.Read(name)
 		if err != nil {
 			return err
 		}
-		// A byte order mark hides the PEM block after it. A chain joined from several files may have several.
-		texts[i] = bytes.ReplaceAll(text, []byte("\uFEFF"), nil)
+		texts[i] = text
 	}
 	pair, err := tls.X509KeyPair(texts[0], texts[1])
 	if err != nil {

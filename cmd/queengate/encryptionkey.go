@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/textfile"
 )
 
 const encryptionKeyFile = "keys/encryption.key"
@@ -20,7 +21,7 @@ const encryptionKeyFile = "keys/encryption.key"
 // Beside a configured key, the folder's key only decrypts, so earlier messages stay readable.
 func ensureEncryptionKey(dir *datadir.Dir, c *config.Broker) error {
 	path := dir.Path(encryptionKeyFile)
-	raw, err := os.ReadFile(path)
+	raw, err := textfile.Read(path)
 	if errors.Is(err, os.ErrNotExist) {
 		if c.EncryptionKey != "" {
 			return nil
@@ -30,7 +31,7 @@ func ensureEncryptionKey(dir *datadir.Dir, c *config.Broker) error {
 	if err != nil {
 		return fmt.Errorf("encryption key: %w", err)
 	}
-	key := strings.TrimSpace(strings.TrimPrefix(string(raw), "\uFEFF"))
+	key := strings.TrimSpace(string(raw))
 	if _, err := seal.ParseKey(key); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}

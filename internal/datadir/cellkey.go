@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/queengate/queengate/internal/textfile"
 )
 
 // cellKeyFile holds the key with which the gateway of the folder states tenants to its broker.
@@ -41,7 +43,7 @@ func (d *Dir) EnsureCellKey() (ed25519.PrivateKey, error) {
 // CellKey reads the cell's signing key of a data folder that need not be held. os.ErrNotExist: the folder has none.
 func CellKey(path string) (ed25519.PrivateKey, error) {
 	name := filepath.Join(path, cellKeyFile)
-	text, err := os.ReadFile(name)
+	text, err := textfile.Read(name)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +83,6 @@ func ParseCellPublicKeys(text []byte) (keys []ed25519.PublicKey, err error) {
 		return nil, errors.New("no PEM block with a public key")
 	}
 	for i, block := range blocks {
-		block = bytes.TrimSuffix(block, []byte("\ufeff")) // the byte order mark of an appended file
 		key, err := ParseCellPublicKey(append([]byte(begin), block...))
 		if err != nil {
 			return nil, fmt.Errorf("key %d: %w", i+1, err)

@@ -3,17 +3,20 @@ package textfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"os"
-	"unicode/utf16"
+	"regexp"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // maxBytes is far above any settings file or bundle of certificates.
 const maxBytes = 4 << 20
 
-const bom = "\ufeff"
+// Concatenated PEM files each bring their byte order mark, and a PEM reader would silently skip the block behind it.
+var markBeforePEM = regexp.MustCompile("\ufeff+-----BEGIN")
 
 // Read returns the contents of a file without a leading byte order mark. UTF-16 with such a mark, which Windows PowerShell
 // writes, is converted to UTF-8. All else stays as it is, since a secret may be any bytes.
@@ -23,32 +26,20 @@ func Read(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
+	saved, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(text) > maxBytes {
+	if len(saved) > maxBytes {
 		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxBytes>>20)
 	}
-	text = bytes.TrimPrefix(fromUTF16(text), []byte(bom))
-	// Concatenated PEM files each bring their mark, and a PEM reader would silently skip the block behind it.
-	return bytes.ReplaceAll(text, []byte(bom+"-----BEGIN"), []byte("-----BEGIN")), nil
-}
-
-// fromUTF16 converts text that begins with a UTF-16 byte order mark and an ASCII character.
-func fromUTF16(text []byte) []byte {
-	if len(text) < 4 || len(text)%2 != 0 {
-		return text
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), saved)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if order.Uint16(text) != 0xfeff || order.Uint16(text[2:]) >= 0x80 {
-			continue
-		}
-		units := make([]uint16, len(text)/2)
-		for i := range units {
-			units[i] = order.Uint16(text[2*i:])
-		}
-		return []byte(string(utf16.Decode(units)))
+	// The decoder reports half a character only by writing U+FFFD, which would become part of the last value.
+	if replacement := []byte("\ufffd"); bytes.HasSuffix(text, replacement) && !bytes.HasSuffix(saved, replacement) {
+		return nil, fmt.Errorf("%s begins as UTF-16 but ends in an incomplete character: save it as UTF-8", name)
 	}
-	return text
+	return markBeforePEM.ReplaceAll(text, []byte("-----BEGIN")), nil
 }

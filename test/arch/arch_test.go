@@ -143,7 +143,7 @@ var mayImport = map[string][]string{
 	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
 
 	"mesh":           {"internal/textfile"},
-	"tls":            {"internal/controlplane/certstore", "internal/datadir", "internal/dns01"},
+	"tls":            {"internal/controlplane/certstore", "internal/datadir", "internal/dns01", "internal/textfile"},
 	"dashboard":      {"internal/webfiles"},
 	"migrations":     {},
 	"cmd/queengate":  {"..."},
@@ -212,7 +212,7 @@ var mayImport = map[string][]string{
 	"internal/dnsname":                    {},
 	"internal/rfc2136":                    {},
 	"internal/dns01":                      {"internal/rfc2136"},
-	"internal/datadir":                    {},
+	"internal/datadir":                    {"internal/textfile"},
 	"internal/embedpg":                    {"internal/datadir"},
 	"internal/tracing":                    {"internal/fair"},
 	"internal/netconn":                    {"wire", "internal/netconn/rawio"},
