@@ -8,27 +8,6 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func TestRepeatedFlagsWarn(t *testing.T) {
-	t.Parallel()
-	for line, want := range map[string]string{
-		"push q 1 -pa --partition=b":                                  "--partition",
-		"--key secret1 queues list --key secret2":                     "--key",
-		"queues list --json --json=false":                             "--json",
-		"dlq list --limit 1 --limit 2":                                "--limit",
-		"clusters update c --limit max_queues=1 --limit max_queues=2": "--limit max_queues",
-		"clusters update c --limit a=1 --limit b=2":                   "",
-		"push q -f a -f b -H a=1 -H b=2 -p a -p a":                    "",
-		"keys create c k --scopes read --scopes admin":                "",
-		"push q -p a -- -pb":                                          "",
-	} {
-		_, stderr, status := offlineCLI(t).run(strings.Fields(line)...)
-		warned := strings.Contains(stderr, want+" is given more than once")
-		if status == exitUsage || warned != (want != "") || strings.Contains(stderr, "secret") {
-			t.Errorf("%s: status %d, want a warning about %q, got: %s", line, status, want, stderr)
-		}
-	}
-}
-
 func TestListsAreTrimmed(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)

@@ -54,7 +54,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	root.SetArgs(args)
 	parsed := false
 	root.PersistentPreRunE = func(cmd *cobra.Command, positional []string) error {
-		err := a.checkCommandLine(cmd, args, positional)
+		err := checkCommandLine(cmd, positional)
 		parsed = err == nil
 		return err
 	}

@@ -61,7 +61,7 @@ func TestContexts(t *testing.T) {
 	expect(target{URL: "https://test.example"})
 	c.ok("context", "delete", "test")
 	c.fails(`no context "test"; it has: prod`, "status", "--context", "test")
-	c.fails("line 2 is indented with a tab", "context", "list", "--config", c.file("contexts:\n\ta: {}\n"))
+	c.fails("line 2: found character that cannot start any token", "context", "list", "--config", c.file("contexts:\n\ta: {}\n"))
 	c.fails(`line 2: unknown field "uri"`, "context", "list", "--config", c.file("contexts:\n  a: {uri: x}\n"))
 }
 

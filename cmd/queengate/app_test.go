@@ -14,13 +14,10 @@ import (
 func TestIgnoredArgumentsWarn(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
-		"up --print-config --data a -data=b":                  "--data is given more than once",
-		"export --cluster a --cluster b --print-config":       "--cluster is given more than once",
 		"bootstrap --print-config --key a=read --key a=admin": "--key a is given more than once",
 		"check-config up settings.yaml --data a":              `"settings.yaml" and everything after it`,
 		"version extra":                                       `"extra"`,
 		"help up":                                             `"up"`,
-		"up --print-config --data a --data a":                 "",
 		"bootstrap --print-config --key a=read --key b=read":  "",
 		"quarantine replay --print-config --id 1 --id 2":      "",
 	} {

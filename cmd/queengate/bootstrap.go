@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/plans"
@@ -45,14 +44,16 @@ func runBootstrap(ctx context.Context, in *invocation) error {
 		fs.StringVar(&r.BaseURL, "base-url", "", "`URL` of the cell's broker, http://host:port, several with commas, dns+http://host:port for all addresses of a name; required for a new cell")
 		fs.StringVar(&r.Email, "email", "", "`address` of the first administrator")
 		fs.BoolVar(&r.ReclaimEmail, "reclaim-email", false, "first delete an account with that address if only a tenant admin vouches for the address")
-		fs.Var(conf.Repeatable(func(text string) error {
+		const keyUsage = "`NAME=SCOPE,…` of a key, instead of the usual five; may be given again. " +
+			"Scopes: produce, consume, read, read:payload, admin, keys, webhooks"
+		fs.Func("key", keyUsage, func(text string) error {
 			spec, err := parseKey(text)
 			if slices.ContainsFunc(r.Keys, func(k bootstrap.KeySpec) bool { return k.Name == spec.Name }) {
 				fmt.Fprintf(in.stderr, "warning: --key %s is given more than once; only the first value is used\n", spec.Name)
 			}
 			r.Keys = append(r.Keys, spec)
 			return err
-		}), "key", "`NAME=SCOPE,…` of a key, instead of the usual five; may be given again. Scopes: produce, consume, read, read:payload, admin, keys, webhooks")
+		})
 		fs.StringVar(&passwordFile, "password-file", "", "`file` with the administrator's password")
 	})
 	if err != nil {

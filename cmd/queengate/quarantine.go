@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/spool"
 )
 
@@ -47,7 +46,7 @@ func runQuarantine(_ context.Context, in *invocation) error {
 			return
 		}
 		fs.BoolVar(&all, "all", false, "replay every readable record")
-		fs.Var(conf.Repeatable(func(id string) error { ids[id] = true; return nil }), "id", "replay the record with this `id`; may be repeated")
+		fs.Func("id", "replay the record with this `id`; may be repeated", func(id string) error { ids[id] = true; return nil })
 	})
 	if err != nil {
 		return err

@@ -313,7 +313,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		"null is no text":        {text: "quota.password: null"},
 		"quoted null is":         {text: `quota.password: "null"`, password: "null"},
 		"a second document":      {text: "debug: true\n---\nquota.password: p", problem: "line 2 begins a second document"},
-		"tabs":                   {text: "quota:\n\tmode: off", problem: "not tabs"},
+		"tabs":                   {text: "quota:\n\tmode: off", problem: "line 2: found character that cannot start any token"},
 		"no space after a colon": {text: "quota:\n  mode:off", problem: "space after the colon"},
 		"a misspelt section":     {text: "qouta:\n", problem: "qouta: no such setting"},
 		"an environment file":    {text: "QUEENGATE_DEBUG=true", problem: `want settings as "key: value"`},

@@ -55,9 +55,6 @@ func (s *Set) Load(command string, args, environ []string, usage io.Writer, extr
 	if err := fs.Parse(args); err != nil {
 		return req, err
 	}
-	if err := warnRepeated(fs, args); err != nil {
-		return req, err
-	}
 	req.Args = fs.Args()
 
 	var problems []error
@@ -265,7 +262,7 @@ func document(text []byte) (root *yaml.Node, err error) {
 		case errors.Is(err, io.EOF):
 			return root, nil
 		case err != nil:
-			return nil, textfile.ExplainYAML(err, text)
+			return nil, err
 		case len(doc.Content) == 0 || isNull(doc.Content[0]):
 		case root != nil:
 			return nil, fmt.Errorf("line %d begins a second document: want all settings in one, without --- between them", doc.Line)

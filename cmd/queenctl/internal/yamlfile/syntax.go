@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"regexp"
 	"sort"
-
-	"github.com/queengate/queengate/internal/textfile"
 )
 
 var (
@@ -35,7 +33,7 @@ func explain(err error, text []byte) error {
 	if reservedStart.Match(lines[i]) {
 		return fmt.Errorf("%w (put a value that begins with * or @ in quotes)", err)
 	}
-	if err = textfile.ExplainYAML(err, text); indentationError.MatchString(err.Error()) {
+	if indentationError.MatchString(err.Error()) {
 		return fmt.Errorf("%w (check the indentation, and put a value that contains ': ' in quotes)", err)
 	}
 	return err

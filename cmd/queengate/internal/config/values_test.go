@@ -29,9 +29,12 @@ func TestSettingsReadUnitsAndHostNames(t *testing.T) {
 	}
 }
 
-func TestAPastedSettingsFileNamesItsFault(t *testing.T) {
+func TestAPastedSettingsFileIsRefused(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]string{"```yaml\nhttp: off\n```\n": "Markdown fence", "http: off\nhttps:\u00a0off\nops: off\n": "line 2 contains a no-break space"} {
+	for text, want := range map[string]string{
+		"```yaml\nhttp: off\n```\n":              "cannot start any token",
+		"http: off\nhttps:\u00a0off\nops: off\n": "line 2: could not find expected ':'",
+	} {
 		file := filepath.Join(t.TempDir(), "settings.yaml")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
