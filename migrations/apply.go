@@ -62,7 +62,7 @@ func apply(ctx context.Context, cfg *pgx.ConnConfig, set Set, turn time.Duration
 	}
 	defer conn.ExecContext(context.WithoutCancel(ctx), "SELECT pg_advisory_unlock($1)", lockID)
 
-	err = conn.Raw(func(dc any) error { return checkServersStopped(ctx, dc.(*stdlib.Conn).Conn(), set) })
+	err = conn.Raw(func(dc any) error { return checkServersStopped(ctx, dc.(*stdlib.Conn).Conn()) })
 	if err != nil {
 		return err
 	}

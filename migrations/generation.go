@@ -60,27 +60,36 @@ func parseGeneration(text string) (int, error) {
 	return stored, nil
 }
 
-const listServers = `SELECT coalesce(string_agg(DISTINCT concat_ws(' at ', application_name, host(client_addr)), ', '), '')
-FROM pg_stat_activity WHERE datname = current_database() AND application_name = ANY ($1)`
+// listSessions returns the sessions of some applications, and their names. $2 limits it to some processes, unless it is NULL.
+const listSessions = `SELECT array_agg(pid), coalesce(string_agg(DISTINCT concat_ws(' at ', application_name, host(client_addr)), ', '), '')
+FROM pg_stat_activity WHERE datname = current_database() AND application_name = ANY ($1) AND coalesce(pid = ANY ($2), true)`
 
-// checkServersStopped returns ErrServersRunning if the migration skips a release while servers stay connected.
-func checkServersStopped(ctx context.Context, conn *pgx.Conn, set Set) error {
-	_, stored, err := appliedRoutines(ctx, conn.PgConn(), set)
-	if err != nil || !skipsRelease(stored) {
-		return err
+// checkServersStopped returns ErrServersRunning if a schema would skip a release while its servers stay connected. It checks both
+// schemas, so that a refusal leaves a shared database unchanged.
+func checkServersStopped(ctx context.Context, conn *pgx.Conn) error {
+	var applications []string
+	for set, names := range servers {
+		_, stored, err := appliedRoutines(ctx, conn.PgConn(), set)
+		if err != nil {
+			return err
+		}
+		if skipsRelease(stored) {
+			applications = append(applications, names...)
+		}
 	}
+
+	// Only the sessions of the first look count, because a new broker that waits for the schema keeps opening short ones.
+	var pids []int32
+	var connected string
 	deadline := time.Now().Add(stopWait)
-	for {
-		var connected string
-		if err := conn.QueryRow(ctx, listServers, servers[set]).Scan(&connected); err != nil {
+	for time.Now().Before(deadline) {
+		if err := conn.QueryRow(ctx, listSessions, applications, pids).Scan(&pids, &connected); err != nil {
 			return fmt.Errorf("look for running servers: %w", err)
 		}
-		if connected == "" {
+		if len(pids) == 0 {
 			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("%w; still connected: %s (see docs/operations/upgrading.md#from-an-older-release)", ErrServersRunning, connected)
 		}
 		time.Sleep(100 * time.Millisecond) // the next query notices the end of ctx
 	}
+	return fmt.Errorf("%w; still connected: %s (see docs/operations/upgrading.md#from-an-older-release)", ErrServersRunning, connected)
 }

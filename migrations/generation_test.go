@@ -1,11 +1,13 @@
 package migrations_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -21,7 +23,7 @@ func setGeneration(t *testing.T, conn *pgx.Conn, generation int) {
 
 func storedGeneration(t *testing.T, conn *pgx.Conn) string {
 	t.Helper()
-	return queryText(t, conn, "SELECT hash FROM public.queengate_routines WHERE name LIKE '%/generation'")
+	return queryText(t, conn, "SELECT hash FROM public.queengate_routines WHERE name = 'broker/generation'")
 }
 
 // connectAs opens a session that looks like a server's.
@@ -35,6 +37,20 @@ func connectAs(t *testing.T, database *pgx.Conn, application string) *pgx.Conn {
 	}
 	t.Cleanup(func() { _ = conn.Close(t.Context()) }) // its database goes next
 	return conn
+}
+
+// keepReconnecting opens short sessions of a broker until the test ends, each before the last one is closed.
+func keepReconnecting(t *testing.T, database *pgx.Conn) {
+	conn := connectAs(t, database, "queengate-broker")
+	var reconnecting sync.WaitGroup
+	t.Cleanup(reconnecting.Wait)
+	reconnecting.Go(func() {
+		for conn != nil {
+			next, _ := pgx.ConnectConfig(t.Context(), conn.Config()) // it fails when the test ends
+			conn.Close(context.Background())
+			conn = next
+		}
+	})
 }
 
 // With the last release's generation, whichever of its programs migrates last would put its own routines back.
@@ -63,17 +79,15 @@ func TestAProgramRefusesASchemaTwoReleasesAhead(t *testing.T) {
 func TestSkippingAReleaseNeedsItsServersStopped(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	for application, set := range map[string]migrations.Set{
-		"queengate-broker": migrations.Broker, "queengate-engine": migrations.Broker, "queengate-gateway": migrations.Gateway,
-	} {
+	for _, application := range []string{"queengate-broker", "queengate-engine", "queengate-gateway"} {
 		t.Run(application, func(t *testing.T) {
 			t.Parallel()
-			conn := connect(t, set)
+			conn := connect(t, migrations.Broker, migrations.Gateway)
 			setGeneration(t, conn, migrations.Generation-2)
 			before := storedGeneration(t, conn)
 			connectAs(t, conn, application)
 
-			err := migrations.Apply(t.Context(), conn.Config(), set)
+			err := migrations.Apply(t.Context(), conn.Config(), migrations.Broker)
 			if !errors.Is(err, migrations.ErrServersRunning) || !strings.Contains(err.Error(), application) {
 				t.Errorf("got %v, want a refusal that names the server", err)
 			}
@@ -95,8 +109,9 @@ func TestOrdinarySessionsDoNotStopAMigration(t *testing.T) {
 		"a broker of the last release": {last, func(t *testing.T, conn *pgx.Conn) { connectAs(t, conn, "queengate-broker") }},
 		"a broker on a new database":   {0, func(t *testing.T, conn *pgx.Conn) { connectAs(t, conn, "queengate-broker") }},
 		"a broker of another database": {older, func(t *testing.T, _ *pgx.Conn) { connectAs(t, connect(t), "queengate-broker") }},
-		"a gateway":                    {older, func(t *testing.T, conn *pgx.Conn) { connectAs(t, conn, "queengate-gateway") }},
+		"a gateway of another schema":  {older, func(t *testing.T, conn *pgx.Conn) { connectAs(t, conn, "queengate-gateway") }},
 		"psql":                         {older, func(t *testing.T, conn *pgx.Conn) { connectAs(t, conn, "psql") }},
+		"a new broker that waits":      {older, keepReconnecting},
 		"a broker that is stopping": {older, func(t *testing.T, conn *pgx.Conn) {
 			exec(t, connectAs(t, conn, "queengate-broker"), "SET idle_session_timeout = '1s'")
 		}},
