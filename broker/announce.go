@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/hint"
 	"github.com/queengate/queengate/broker/park"
@@ -15,7 +15,7 @@ import (
 
 // announcePushed announces committed messages. Every code path that stores messages calls it. It wakes this broker's waiters,
 // notifies the other brokers, and marks the offsets as seen for the change feed. It does not block.
-func (b *Broker) announcePushed(all []fuse.Landed) {
+func (b *Broker) announcePushed(all []groupcommit.Committed) {
 	pushes := make([]park.Push, len(all))
 	for i := range all {
 		l := &all[i]
@@ -129,7 +129,7 @@ func (b *Broker) announceConfigured(tenant uuid.UUID, queue string) {
 
 // announceDeleted drops deleted partitions of a queue from the caches, and schedules the cleanup of their data.
 func (b *Broker) announceDeleted(tenant uuid.UUID, queue string, partitions []int64) {
-	b.fuser.Forget(partitions)
+	b.committer.Forget(partitions)
 	b.announceCursorsMoved(tenant, queue, "")
 	b.cleanup.queueDeleted()
 }

@@ -323,7 +323,7 @@ func TestQueueAdministration(t *testing.T) {
 	}
 }
 
-// The caches, the ready sets and the fuser forget a deleted queue and find its next incarnation.
+// The caches, the ready sets and the committer forget a deleted queue and find its next incarnation.
 func TestADeletedQueueComesBackEmpty(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

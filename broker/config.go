@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/wire"
@@ -65,7 +65,7 @@ type Config struct {
 	AutopilotDwellPops int    // 16: claims of a group before it chooses more than one partition
 
 	Ephemeral         EphemeralConfig
-	Fuse              fuse.Config
+	GroupCommit       groupcommit.Config
 	Janitor           janitor.Config // its HistoryKeep is replaced by the one above
 	redrivePause      time.Duration  // 1 s: first backoff after the database rolls back a redrive step
 	SegmentCacheBytes int64          // 64 MiB of decoded segments; negative: no cache

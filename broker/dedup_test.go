@@ -14,7 +14,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
-func smallDedupCache(c *Config) { c.Fuse.DedupCacheBytes = 32 << 10 }
+func smallDedupCache(c *Config) { c.GroupCommit.DedupCacheBytes = 32 << 10 }
 
 // fillWindow pushes thousands of messages to the queue q, with ids that the broker makes, and returns the last id.
 func (w *world) fillWindow(thousands int) (last string) {
@@ -52,7 +52,7 @@ func TestOnlyOwnIDsMakeTheDedupCacheTooSmall(t *testing.T) {
 	}
 	w.fillWindow(30)
 	everyPath(generated)
-	if st := w.b.fuser.Stats(); st.SearchedIDs > 0 || st.Evictions == 0 || st.CacheTooSmall {
+	if st := w.b.committer.Stats(); st.SearchedIDs > 0 || st.Evictions == 0 || st.CacheTooSmall {
 		t.Errorf("with generated ids: %+v", st)
 	}
 

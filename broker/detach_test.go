@@ -189,7 +189,7 @@ func TestIdleBrokerQueryRateIsBounded(t *testing.T) {
 	t.Cleanup(pool.Close)
 	w := still(t, pool)
 	const queues = 1000
-	w.fuse()
+	w.startCommitter()
 	var items []string
 	for i := range queues {
 		items = append(items, fmt.Sprintf(`{"queue":"q%d","payload":1}`, i))
@@ -263,15 +263,15 @@ func still(t *testing.T, pool *pgxpool.Pool) *world {
 	return w
 }
 
-// fuse starts the fuser of such a broker, so that it accepts pushes.
-func (w *world) fuse() {
+// startCommitter starts the committer of such a broker, so that it accepts pushes.
+func (w *world) startCommitter() {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- w.b.fuser.Run(ctx) }()
+	go func() { ended <- w.b.committer.Run(ctx) }()
 	w.t.Cleanup(func() {
 		stop()
 		if err := <-ended; err != nil {
-			w.t.Errorf("fuser: %v", err)
+			w.t.Errorf("committer: %v", err)
 		}
 	})
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 )
@@ -30,11 +30,11 @@ type handoff struct {
 
 // handoffPusher adds the claims of detached polls to each group commit of pushes.
 type handoffPusher struct {
-	fuse.Pusher
+	groupcommit.Pusher
 	b *Broker
 }
 
-// PushBundle implements fuse.Pusher.
+// PushBundle implements groupcommit.Pusher.
 func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) (verdicts []store.PushVerdict, err error) {
 	defer h.b.overload.stored(segs, time.Now())
 	handoffs := h.b.addClaims(segs)

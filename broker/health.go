@@ -98,7 +98,7 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 	if b.draining.Load() {
 		return "", errors.New("draining")
 	}
-	if b.fuser.Stats().CacheTooSmall {
+	if b.committer.Stats().CacheTooSmall {
 		return obs.Degraded("the dedup cache is too small; raise broker.dedup_cache_mb, or shorten the window of the queue named in the log"), nil
 	}
 	return "serving", nil

@@ -66,7 +66,7 @@ func TestTheDefaultPoolRunsFourStatementsOfEachKindAtOnce(t *testing.T) {
 		w.push(`{"items":[` + item(i, "a") + `]}`)
 	}
 
-	inLanes("push", func() int { return w.b.fuser.Stats().Pending }, func(i int) {
+	inLanes("push", func() int { return w.b.committer.Stats().Pending }, func(i int) {
 		if got := w.push(`{"items":[` + item(i, "a") + "," + item(i, "b") + `]}`); got[0].Status != "duplicate" || got[1].Status != "queued" {
 			t.Errorf("push to partition %d: %+v", i, got)
 		}

@@ -167,7 +167,7 @@ func TestConcurrentTenantsAreLeasedInThePushsCommit(t *testing.T) {
 		for _, tenant := range tenants {
 			producers.Go(func() { c.push(pushToQ, c.as(tenant)...) })
 		}
-		testkit.Eventually(t, testkit.Patience, "queued pushes", func() bool { return c.b.fuser.Stats().Pending == len(tenants) })
+		testkit.Eventually(t, testkit.Patience, "queued pushes", func() bool { return c.b.committer.Stats().Pending == len(tenants) })
 	}, tenants...) {
 		count[name]++
 	}

@@ -104,7 +104,7 @@ func TestLostAutoAckClaimReportsUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	pool, cable := plug(t)
 	w := still(t, pool) // its loops might lose the sessions before the pop has one
-	w.fuse()
+	w.startCommitter()
 	w.one("q", "first")
 	if got := w.pop("q?autoAck=true"); len(got.Messages) != 1 { // prepares the ready set, so only claims follow
 		t.Fatalf("%+v", got)

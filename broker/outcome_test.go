@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
@@ -74,7 +74,7 @@ func TestFailedPushItemReportsItsOutcome(t *testing.T) {
 	lost := &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeUnknown}
 	g := &pushGroup{
 		frames: make([]segment.Frame, 4),
-		out:    []fuse.Result{{Offset: 1}, {Err: lost}, {Err: &wire.Error{Code: wire.Internal}}, {Missing: true}},
+		out:    []groupcommit.Result{{Offset: 1}, {Err: lost}, {Err: &wire.Error{Code: wire.Internal}}, {Missing: true}},
 	}
 	p := &pushBatch{groups: []*pushGroup{g}, items: []itemIndex{{g, 0, false}, {g, 1, false}, {g, 2, false}, {g, 3, false}}}
 	rs, refusal := p.results()

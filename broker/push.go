@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/jobid"
@@ -39,7 +39,7 @@ func (b *Broker) push(x *httpapi.Exchange) error {
 	p := pushBatches.Get().(*pushBatch)
 	p.b, p.caller, p.span = b, &x.Caller, x.Span
 	err := p.run(x)
-	p.free() // not deferred: after a panic, the fuser may still use its frames
+	p.free() // not deferred: after a panic, the committer may still use its frames
 	return err
 }
 
@@ -122,7 +122,7 @@ func (p *pushBatch) store(now time.Time, spools bool) error {
 	}
 	failure := err
 	for _, g := range p.groups {
-		if i := slices.IndexFunc(g.out, func(v fuse.Result) bool { return spooling.Spoolable(v.Err) }); i >= 0 {
+		if i := slices.IndexFunc(g.out, func(v groupcommit.Result) bool { return spooling.Spoolable(v.Err) }); i >= 0 {
 			failure = g.out[i].Err
 		}
 	}
@@ -230,7 +230,7 @@ type pushGroup struct {
 	pair      store.Pair
 	partition store.Partition
 	frames    []segment.Frame
-	out       []fuse.Result
+	out       []groupcommit.Result
 	first     map[string]int // transaction id to frame, once there are many
 	retry     []int          // the frames to retry
 	buffered  []bool         // the frames that are in the spool; nil: none
@@ -351,7 +351,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	return nil
 }
 
-// submit hands all groups to the fuser and waits for their results.
+// submit hands all groups to the committer and waits for their results.
 func (p *pushBatch) submit(groups []*pushGroup) {
 	defer p.b.overload.beginWait(p.caller.Tenant, groups)()
 	defer p.b.announceBursts(p.caller.Tenant, groups)()
@@ -362,7 +362,7 @@ func (p *pushBatch) submit(groups []*pushGroup) {
 			p.start(g, g.frames, g.out, p.done)
 			continue
 		}
-		frames, out := make([]segment.Frame, len(g.retry)), make([]fuse.Result, len(g.retry))
+		frames, out := make([]segment.Frame, len(g.retry)), make([]groupcommit.Result, len(g.retry))
 		for i, at := range g.retry {
 			frames[i] = g.frames[at]
 		}
@@ -377,29 +377,29 @@ func (p *pushBatch) submit(groups []*pushGroup) {
 }
 
 // start is startPush for frames of a group that are not stored yet.
-func (p *pushBatch) start(g *pushGroup, frames []segment.Frame, out []fuse.Result, done func()) {
+func (p *pushBatch) start(g *pushGroup, frames []segment.Frame, out []groupcommit.Result, done func()) {
 	p.b.startPush(p.span, &g.partition, 0, g.producer, frames, out, done)
 }
 
-// startPush encrypts frames if their partition requires it, and hands them to the fuser. If they may be stored already,
+// startPush encrypts frames if their partition requires it, and hands them to the committer. If they may be stored already,
 // lookback is how far back to search for them; otherwise it is 0. producer is nil except for an idempotent Kafka batch.
 func (b *Broker) startPush(span tracing.Span, to *store.Partition, lookback time.Duration, producer *kafkawire.Producer,
-	frames []segment.Frame, out []fuse.Result, done func(),
+	frames []segment.Frame, out []groupcommit.Result, done func(),
 ) {
 	stored, err := b.payloads.Seal(to, frames)
 	if err != nil {
 		e := wire.AsError(err)
 		for i := range out {
-			out[i] = fuse.Result{Err: e}
+			out[i] = groupcommit.Result{Err: e}
 		}
 		done()
 		return
 	}
 	if producer != nil {
-		b.fuser.StartKafka(span, *to, producer, stored, out, done)
+		b.committer.StartKafka(span, *to, producer, stored, out, done)
 		return
 	}
-	b.fuser.StartFor(span, *to, lookback, stored, out, done)
+	b.committer.StartFor(span, *to, lookback, stored, out, done)
 }
 
 // missing returns the groups with frames whose partition was deleted or became encrypted after the lookup. It marks those
@@ -438,7 +438,7 @@ func (p *pushBatch) record() {
 
 func (g *pushGroup) fail(e *wire.Error) {
 	for _, i := range g.retry {
-		g.out[i] = fuse.Result{Err: e}
+		g.out[i] = groupcommit.Result{Err: e}
 	}
 }
 

@@ -125,7 +125,7 @@ func TestABusyPartitionDelaysOnlyItsOwnTransactions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	held := w.b.fuser.Hold(partitions)
+	held := w.b.committer.Hold(partitions)
 	defer held.Release()
 	const waiting = batch.MaxInFlight + 1
 	done := make(chan transacted, waiting)

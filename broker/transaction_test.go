@@ -184,7 +184,7 @@ func TestPushesAndTransactionsShareTheDedupCache(t *testing.T) {
 	if r := w.one("q", "e"); r.Status != "queued" || *r.Offset != 4 {
 		t.Errorf("the push after it: %+v", r)
 	}
-	if s := w.b.fuser.Stats(); s.Hydrations != 1 || s.TopUps != 0 {
+	if s := w.b.committer.Stats(); s.Hydrations != 1 || s.TopUps != 0 {
 		t.Errorf("%d sidecar reads and %d of gaps, want the first one", s.Hydrations, s.TopUps)
 	}
 }

@@ -46,7 +46,7 @@ var sharedDatabaseWork = map[string]string{
 	"broker/scheduling.go":                "defines the exemptions",
 	"broker/broker.go":                    "releases all ephemeral leases in one statement at shutdown",
 	"broker/database.go":                  "shared commits of claims, acks, transactions and timers, each filled fairly",
-	"broker/fuse/flush.go":                "shared commits of pushes, filled fairly",
+	"broker/groupcommit/flush.go":         "shared commits of pushes, filled fairly",
 	"broker/growth.go":                    "the size of the database, for metrics; once a minute",
 	"broker/collectors.go":                "one read of the cell's totals at a time, for metrics",
 	"broker/spool.go":                     "the drain's checks of the cell's state",

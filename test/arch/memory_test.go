@@ -87,8 +87,8 @@ func TestHandlersOwnTheirBytes(t *testing.T) {
 // notPoisoned is all pooled memory that race builds do not overwrite on release.
 var notPoisoned = map[string]string{
 	"broker.pushBatches":               "cleared in every build",
-	"broker/fuse.batches":              "cleared in every build",
-	"broker/fuse.waiters":              "holds only a channel",
+	"broker/groupcommit.batches":       "cleared in every build",
+	"broker/groupcommit.waiters":       "holds only a channel",
 	"internal/netconn/rawio.transfers": "cleared in every build",
 	"proxy.pushCounters":               "cleared in every build",
 	"wire.pushScanners":                "cleared in every build",

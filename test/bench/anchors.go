@@ -41,7 +41,7 @@ func pushScript() string {
 	return fmt.Sprintf("\\set lane random(1, 64)\nSELECT push_one(:lane, '%s');\n", nextPayload())
 }
 
-// storePush calls the routine of our own store from workers without HTTP, fusion or deduplication: PostgreSQL's ceiling
+// storePush calls the routine of our own store from workers without HTTP, group commit or deduplication: PostgreSQL's ceiling
 // for the very rows that the product writes, one transaction per batch.
 func (w *world) storePush(workers, batch int) func(context.Context, time.Duration) (sample, error) {
 	return func(ctx context.Context, d time.Duration) (sample, error) {
@@ -70,7 +70,7 @@ func (w *world) storePush(workers, batch int) func(context.Context, time.Duratio
 }
 
 // storeBundle calls the routine of our own store from one worker with one message for each of many partitions: what a
-// fuser would reach that had nothing else to do.
+// committer would reach that had nothing else to do.
 func (w *world) storeBundle(partitions int) func(context.Context, time.Duration) (sample, error) {
 	return func(ctx context.Context, d time.Duration) (sample, error) {
 		s := store.New(w.anchor)
@@ -105,7 +105,7 @@ func encoded(batch int) (blob, hashes []byte) {
 	return segment.Encode(nil, frames), hashes
 }
 
-// storeDrain claims and acknowledges with our own routines from workers without HTTP or fusion, two transactions a batch.
+// storeDrain claims and acknowledges with our own routines from workers without HTTP or group commit, two transactions a batch.
 func (w *world) storeDrain(workers, take, messages int) func(context.Context, time.Duration) (sample, error) {
 	return func(ctx context.Context, d time.Duration) (sample, error) {
 		s := store.New(w.anchor)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/hint"
@@ -59,10 +59,10 @@ type API struct {
 	Redrives   *Runs
 	RetryPause time.Duration // after a redrive step is rolled back; doubles with each retry
 
-	PushesOpen func(now time.Time) error // fails during push maintenance
-	OnPushed   func([]fuse.Landed)       // messages were committed
-	OnCreated  func(*store.Partition)    // a partition may be new
-	OnReleased func(hint.Released)       // a group can claim a partition again
+	PushesOpen func(now time.Time) error     // fails during push maintenance
+	OnPushed   func([]groupcommit.Committed) // messages were committed
+	OnCreated  func(*store.Partition)        // a partition may be new
+	OnReleased func(hint.Released)           // a group can claim a partition again
 }
 
 // Routes returns the handlers.

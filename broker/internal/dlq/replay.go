@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/seal"
@@ -201,7 +201,7 @@ func (api *API) move(ctx context.Context, m *store.Move) (store.MoveVerdict, err
 	defer cancel()
 	v, err := api.DB.MoveLetters(ctx, m)
 	if err == nil && v.Outcome == store.MoveDone {
-		api.OnPushed([]fuse.Landed{{
+		api.OnPushed([]groupcommit.Committed{{
 			Partition: m.Partition.ID, QueueID: m.Partition.QueueID, Tenant: m.Tenant, Queue: m.Partition.Queue,
 			LastOffset: v.LastOffset, Count: len(m.Letters),
 		}})

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/mesh"
 )
 
@@ -17,9 +17,9 @@ func TestHintsOfOnePartitionAreOne(t *testing.T) {
 	h := NewSender(r)
 	tenant := uuid.New()
 	for last := range int64(3) {
-		h.Pushed(landedAt(tenant, 7, last))
+		h.Pushed(committedAt(tenant, 7, last))
 	}
-	h.Pushed(landedAt(tenant, 8, 40))
+	h.Pushed(committedAt(tenant, 8, 40))
 	h.mu.Lock()
 	h.send(h.pushed, h.released, h.created, h.changed)
 	h.mu.Unlock()
@@ -41,7 +41,7 @@ func TestTooManyHintsBecomeALookAtTheFeed(t *testing.T) {
 	h := NewSender(&recorder{})
 	tenant := uuid.New()
 	for p := range int64(maxHints + 1) {
-		h.Pushed(landedAt(tenant, p, 1))
+		h.Pushed(committedAt(tenant, p, 1))
 	}
 	if len(h.pushed) != maxHints || !h.changed {
 		t.Errorf("%d marks and news %v, want %d and true", len(h.pushed), h.changed, maxHints)
@@ -90,6 +90,6 @@ type recorder struct {
 func (r *recorder) Stats() mesh.Stats               { return mesh.Stats{Out: 1} }
 func (r *recorder) Broadcast(_ mesh.Kind, p []byte) { r.frames = append(r.frames, p) }
 
-func landedAt(tenant uuid.UUID, partition, last int64) []fuse.Landed {
-	return []fuse.Landed{{Partition: partition, Tenant: tenant, Queue: "q", LastOffset: last, Count: 1}}
+func committedAt(tenant uuid.UUID, partition, last int64) []groupcommit.Committed {
+	return []groupcommit.Committed{{Partition: partition, Tenant: tenant, Queue: "q", LastOffset: last, Count: 1}}
 }

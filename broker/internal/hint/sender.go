@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/mesh"
 )
@@ -56,7 +56,7 @@ func NewSender(m Broadcaster) *Sender {
 func (h *Sender) noPeers() bool { return h.mesh == nil || h.mesh.Stats().Out == 0 }
 
 // Pushed announces new messages.
-func (h *Sender) Pushed(all []fuse.Landed) {
+func (h *Sender) Pushed(all []groupcommit.Committed) {
 	if h.noPeers() {
 		return
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -36,7 +36,7 @@ func (api *API) completeRetries(x *httpapi.Exchange, appends []Append) {
 	}
 }
 
-func withheld(r fuse.Result) bool { return r.Err == kafkawire.ErrWithheld }
+func withheld(r groupcommit.Result) bool { return r.Err == kafkawire.ErrWithheld }
 
 // pushWithheld pushes the withheld records of verified batches again, and reports whether there were any.
 func (api *API) pushWithheld(x *httpapi.Exchange, appends []Append) bool {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
@@ -112,7 +112,7 @@ func frames(b *kafkawire.Batch, subject string) []segment.Frame {
 }
 
 // resultOf sums up the results of a batch's records.
-func resultOf(records []fuse.Result) kafkawire.Produced {
+func resultOf(records []groupcommit.Result) kafkawire.Produced {
 	var failed *wire.Error
 	result := kafkawire.Produced{Offset: records[0].Offset}
 	for i := range records {
@@ -134,7 +134,7 @@ func resultOf(records []fuse.Result) kafkawire.Produced {
 }
 
 // mayBeStored counts the records that gateways charge to the monthly allowance.
-func mayBeStored(records []fuse.Result) (n int) {
+func mayBeStored(records []groupcommit.Result) (n int) {
 	for i := range records {
 		if r := &records[i]; r.Err == nil && !r.Missing && !r.Duplicate || r.Err != nil && wire.AsError(r.Err).Outcome == wire.OutcomeUnknown {
 			n++

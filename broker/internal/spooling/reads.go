@@ -5,16 +5,16 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/store"
 )
 
 // Watch returns a db that lets the drain see whose hashes are being read. The drain can then tell a tenant's long load or search from
 // commits that are slow for everybody.
-func (s *Spool) Watch(db fuse.Pusher) fuse.Pusher { return watcher{db, s} }
+func (s *Spool) Watch(db groupcommit.Pusher) groupcommit.Pusher { return watcher{db, s} }
 
 type watcher struct {
-	fuse.Pusher
+	groupcommit.Pusher
 	s *Spool
 }
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
@@ -67,7 +67,7 @@ type Run struct {
 	Partition store.Partition
 	Lookback  time.Duration // how far back to search for these messages, if they may be stored already; otherwise 0
 	Frames    []segment.Frame
-	Results   []fuse.Result // one per frame
+	Results   []groupcommit.Result // one per frame
 }
 
 // Key identifies a partition by name.

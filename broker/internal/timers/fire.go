@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
@@ -170,12 +170,12 @@ func (f *firer) fire(ctx context.Context, batches []*store.TimerBatch) (busy []*
 
 // record announces the batches that were fired, counts conflicts and returns the batches whose partition was locked.
 func (f *firer) record(batches []*store.TimerBatch, verdicts []store.PushVerdict) (busy []*store.TimerBatch) {
-	var fired []fuse.Landed
+	var fired []groupcommit.Committed
 	for i, b := range batches {
 		switch p, v := &b.Partition, &verdicts[i]; v.Status {
 		case store.PushStored:
 			delete(f.conflicts, p.ID)
-			fired = append(fired, fuse.Landed{Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue, LastOffset: v.LastOffset, Count: len(b.Frames)})
+			fired = append(fired, groupcommit.Committed{Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue, LastOffset: v.LastOffset, Count: len(b.Frames)})
 			for _, at := range b.DeliverAt {
 				f.lateness.Observe(v.CreatedAt.Sub(at).Seconds())
 			}

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/dbwork"
@@ -51,7 +51,7 @@ type Deps struct {
 	Resolve      func(*authn.Identity, []store.Pair) ([]store.Partition, error) // creates missing partitions
 	ForgetQueue  func(tenant uuid.UUID, queue string)                           // drops what Resolve has cached
 	UsageChanged func()                                                         // retained bytes have changed
-	Fired        func([]fuse.Landed)
+	Fired        func([]groupcommit.Committed)
 }
 
 // Service serves the timer routes and runs the firing loop.

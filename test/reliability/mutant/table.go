@@ -105,10 +105,10 @@ var All = append([]Mutant{
 	{
 		"what was learned of one life of the database is believed in the next", // four checks prevent that
 		[]Edit{
-			{"broker/feed.go", "	b.fuser.ForgetAll()\n	b.segments.Clear()\n	b.leases.Clear()\n	b.names.Clear()\n", ""},
+			{"broker/feed.go", "	b.committer.ForgetAll()\n	b.segments.Clear()\n	b.leases.Clear()\n	b.names.Clear()\n", ""},
 			{"broker/store/push.go", "segs[i].Known == 0 || segs[i].Known == life", "true"},
 			{"broker/store/push.go", "segs[order[i]].Verified.in(life)", "segs[order[i]].Verified.Offset"},
-			{"broker/fuse/flush.go", "case v.LastOffset < e.verified || v.Life != e.life:", "case v.LastOffset < e.verified:"},
+			{"broker/groupcommit/flush.go", "case v.LastOffset < e.verified || v.Life != e.life:", "case v.LastOffset < e.verified:"},
 		},
 		test("./broker", "TestCachesAreIgnoredAfterFailover"),
 	},

@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/conf"
@@ -217,7 +217,7 @@ func (c *Config) BrokerOptions(log *slog.Logger) (broker.Config, error) {
 		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), EnforceRetryDelay: b.RetryDelay, SubscriptionMode: b.SubscriptionMode,
 		WindowFull: b.WindowBatch, PopTimeout: c.PopTimeout, Hostname: b.Name,
 		Autopilot: b.Autopilot, AutopilotBatch: b.AutopilotBatch, AutopilotDwellPops: b.AutopilotDwellPops,
-		Fuse:            fuse.Config{MaxPendingBytes: b.MaxPendingBytes, MaxBundlePartitions: b.BundlePartitions, DedupCacheBytes: mebibytes(b.DedupCacheMB)},
+		GroupCommit:     groupcommit.Config{MaxPendingBytes: b.MaxPendingBytes, MaxBundlePartitions: b.BundlePartitions, DedupCacheBytes: mebibytes(b.DedupCacheMB)},
 		LeaseCacheBytes: mebibytes(b.LeaseCacheMB), SegmentCacheBytes: mebibytes(b.SegmentCacheMB),
 		HistoryKeep: time.Duration(b.HistoryDays) * 24 * time.Hour, TraceKeep: time.Duration(b.TraceDays) * 24 * time.Hour,
 		Encryption: keyring, Ephemeral: b.Ephemeral, Rescue: b.Rescue,

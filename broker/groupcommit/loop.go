@@ -1,0 +1,218 @@
+package groupcommit
+
+import (
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/fair"
+)
+
+// flushLoop takes bundles and flushes them until stopC closes. The first maxFlushes flushers wake for any push. The others
+// wake only to open a lane: if they too raced for the first push after a flush, bundles would be smaller.
+func (f *Committer) flushLoop(index int, stopC <-chan struct{}) {
+	w := &worker{f: f, index: index}
+	idleC := f.wakeC
+	if index >= maxFlushes {
+		idleC = f.laneC
+	}
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for {
+		delay, ok := w.take()
+		if ok {
+			w.flush()
+			// Let the completed requests run first, because they may push again immediately. With 64 producers, this
+			// grows bundles from 32 to 40 messages.
+			runtime.Gosched()
+			continue
+		}
+		var timeC <-chan time.Time
+		if delay > 0 {
+			timer.Reset(delay)
+			timeC = timer.C
+		}
+		wakeC := idleC
+		if timeC != nil {
+			wakeC = nil // new pushes do not shorten the wait for a slow flush
+		}
+		select {
+		case <-wakeC:
+		case <-timeC:
+		case <-stopC:
+			return
+		}
+	}
+}
+
+// take fills the worker with the next bundle. If there is work but it should wait for the flush in flight, take returns
+// how long.
+func (w *worker) take() (delay time.Duration, ok bool) {
+	f := w.f
+	if f.cfg.Paused != nil && f.cfg.Paused() {
+		return pausePoll, false
+	}
+	now := time.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.timed == w {
+		f.timed = nil
+	}
+	lane, other := f.laneDueLocked(), f.largestFlightLocked()
+	if f.ready.Len() == 0 || f.inFlight >= maxFlushes && !lane {
+		f.armed = false
+		return 0, false
+	}
+	if f.inFlight > 0 {
+		delay = f.pace.secondFlushDelay(now.Sub(other.started), f.waiting)
+		if delay > 0 && other.bytes < largeFlush && !lane {
+			f.armed = true
+			if f.timed != nil { // one timer is enough, and this flusher stays free for the next push
+				return 0, false
+			}
+			f.timed = w
+			return delay, false
+		}
+		f.stats.Seconds++
+	}
+	f.armed = false
+	bytes := w.fillLocked(other.bytes)
+	if len(w.batches) == 0 {
+		return 0, false
+	}
+	f.inFlight++
+	f.flights[w.index] = flight{now, bytes}
+	f.openLaneLocked()
+	return 0, true
+}
+
+// largestFlightLocked returns the largest flush in flight, or zero.
+func (f *Committer) largestFlightLocked() (largest flight) {
+	for _, fl := range f.flights {
+		if fl.bytes > largest.bytes {
+			largest = fl
+		}
+	}
+	return largest
+}
+
+// laneDueLocked reports whether so many partitions wait that another flush should run beside those in flight.
+func (f *Committer) laneDueLocked() bool { return f.governor.MayOpen(f.inFlight, f.ready.Len()) }
+
+func (f *Committer) openLaneLocked() {
+	if f.laneDueLocked() {
+		signal(f.laneC)
+	}
+}
+
+// fillLocked fills the worker's bundle from the tenants in turn. In each turn, a tenant adds as much from its first write
+// queues as its credit pays for. A queue with pushes left stays first for its tenant and continues in the next turn. So
+// tenants share the bundle, and room that one leaves goes to the others. It returns the bundle's size; beside is that of the
+// largest flush in flight.
+func (w *worker) fillLocked(beside int64) int64 {
+	f := w.f
+	size, largest := f.cfg.MaxBundleBytes, fair.NoLimit
+	if beside >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
+		size, largest = min(size, expressFlush), expressFlush
+	}
+	room := size
+	for room > 0 {
+		wq, credit, ok := f.ready.NextUpTo(largest)
+		if !ok {
+			break
+		}
+		if wq.retry == nil && !wq.hasPushes() { // emptied by GiveBack
+			f.ready.Take(0)
+			f.scheduleLocked(wq, time.Time{})
+			continue
+		}
+		var cost int64
+		joins := wq.batch == nil
+		if joins {
+			if len(w.batches) == f.cfg.MaxBundlePartitions {
+				break
+			}
+			f.cache.attach(wq)
+			cost = partitionCost
+		}
+		bytes, done := wq.takeLocked(min(room, credit-cost), len(w.batches) == 0)
+		if bytes == 0 {
+			break // it starts the next bundle
+		}
+		if joins {
+			w.batches = append(w.batches, wq.batch)
+		}
+		room -= bytes
+		if cost += bytes; done {
+			f.ready.Take(cost)
+		} else {
+			f.ready.Spend(cost)
+		}
+	}
+	for _, bt := range w.batches {
+		wq := bt.queue
+		if wq.partial() {
+			f.ready.Drop(wq.part.Tenant) // it is still first in its tenant's queue
+		}
+		_, frames := wq.detachBatchLocked()
+		f.waiting -= frames
+	}
+	return size - room
+}
+
+// startBlockingCallLocked schedules a blocking call, or a page of a search, for the write queue's undecided batch.
+func (f *Committer) startBlockingCallLocked(wq *writeQueue) {
+	wq.state = queueInFlight
+	tenant := wq.part.Tenant
+	if f.blocked[tenant] = append(f.blocked[tenant], wq); len(f.blocked[tenant]) > maxTenantBlockingCalls {
+		return
+	}
+	f.blocking.queue.Push(tenant, wq)
+	if f.blocking.active < f.blocking.limit {
+		f.blocking.active++
+		f.workers.Go(f.blockingCallLoop)
+	}
+}
+
+// blockingCallLoop makes blocking calls until no write queue needs one.
+func (f *Committer) blockingCallLoop() {
+	w := &worker{f: f, index: -1}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for wq := f.blocking.next(); wq != nil; wq = f.blocking.next() {
+		tenant := wq.part.Tenant
+		f.cache.attach(wq)
+		wq.takeLocked(0, true)
+		bt, _ := wq.detachBatchLocked()
+		if bt.unverified {
+			f.mu.Unlock()
+			f.searchPage(bt)
+			f.mu.Lock()
+			wq.retry = bt
+			f.scheduleLocked(wq, time.Time{})
+		} else {
+			bt.skips, bt.alone = 0, false
+			f.stats.Solos++
+			f.mu.Unlock()
+			w.batches = append(w.batches, bt)
+			w.flush()
+			f.mu.Lock()
+		}
+		f.endBlockingCallLocked(tenant, wq)
+	}
+	f.blocking.active--
+}
+
+// endBlockingCallLocked schedules the tenant's next blocking call in place of that of wq.
+func (f *Committer) endBlockingCallLocked(tenant uuid.UUID, wq *writeQueue) {
+	i := slices.Index(f.blocked[tenant], wq)
+	rest := slices.Delete(f.blocked[tenant], i, i+1)
+	f.blocked[tenant] = rest
+	if len(rest) == 0 {
+		delete(f.blocked, tenant)
+	} else if len(rest) >= maxTenantBlockingCalls {
+		f.blocking.queue.Push(tenant, rest[maxTenantBlockingCalls-1])
+	}
+}
