@@ -216,8 +216,8 @@ func TestAQueueIsDeletedAndFilledWhileConsumersRun(t *testing.T) {
 	t.Parallel()
 	c := startChurn(t, nil)
 	w := c.brokers[0]
-	const partitions, n, lives = 3, 6, 4
-	for incarnation := range lives {
+	const partitions, n, incarnations = 3, 6, 4
+	for incarnation := range incarnations {
 		keys := c.fill(t, "m", partitions, n) // checks that each is queued
 		c.all(t, fmt.Sprint("incarnation ", incarnation), keys, incarnation+1)
 		for _, k := range keys {
@@ -225,7 +225,7 @@ func TestAQueueIsDeletedAndFilledWhileConsumersRun(t *testing.T) {
 				t.Errorf("incarnation %d: %s was completed %d times", incarnation, k, got)
 			}
 		}
-		if incarnation < lives-1 {
+		if incarnation < incarnations-1 {
 			c.brokers[incarnation%2].do("DELETE", "/api/v1/resources/queues/orders", "").want(t, 200)
 		}
 	}

@@ -240,7 +240,7 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[store.S
 				continue
 			}
 			asked[k] = struct{}{}
-			cached := b.segments.Get(cache.SegmentKey{Tenant: x.Caller.Tenant, Life: ranges[i].Life, Partition: k.Partition, Base: k.Base})
+			cached := b.segments.Get(cache.SegmentKey{Tenant: x.Caller.Tenant, Incarnation: ranges[i].Incarnation, Partition: k.Partition, Base: k.Base})
 			if cached.Is(&ranges[i].Segments[j]) {
 				opened[k] = cached.Reader
 			} else {
@@ -253,7 +253,7 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[store.S
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	blobs, err := b.db.Blobs(ctx, x.Caller.Tenant, ranges[0].Life, missing)
+	blobs, err := b.db.Blobs(ctx, x.Caller.Tenant, ranges[0].Incarnation, missing)
 	if err != nil {
 		return nil, err
 	}

@@ -102,7 +102,7 @@ func (f *fetchCall) reread(changed map[int64]struct{}, all bool) error {
 		return err
 	}
 	for n, i := range places {
-		if found[n].Life != f.ranges[i].Life {
+		if found[n].Incarnation != f.ranges[i].Incarnation {
 			return f.read() // the database has restarted or failed over, so all ids are invalid
 		}
 		f.ranges[i] = found[n]

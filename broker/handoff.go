@@ -99,7 +99,7 @@ func fastPush(segs []store.Segment) bool {
 	var bytes int64
 	for i := range segs {
 		s := &segs[i]
-		if bytes += s.RawBytes; bytes > maxHandoffBytes || s.DedupWindow > 0 && s.Verified.Life == 0 {
+		if bytes += s.RawBytes; bytes > maxHandoffBytes || s.DedupWindow > 0 && s.Verified.Incarnation == 0 {
 			return false
 		}
 	}

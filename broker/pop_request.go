@@ -139,7 +139,7 @@ func (r *popRequest) waitsForFullBatch(queue *store.Queue) bool {
 func (r *popRequest) gate(queue *store.Queue) store.Gate {
 	g := store.Gate{Of: store.Origin{Queue: noQueue}, Lease: defaultLease}
 	if queue != nil {
-		g.Of, g.QueueUID = store.Origin{Queue: queue.ID, Life: queue.Life}, queue.UID
+		g.Of, g.QueueUID = store.Origin{Queue: queue.ID, Incarnation: queue.Incarnation}, queue.UID
 		g.Delay, g.Window = seconds(queue.Options.DelayedProcessing), seconds(queue.Options.WindowBuffer)
 		g.MaxDeliveries, g.Unordered = queue.Options.MaxDeliveries, queue.Options.Unordered
 		g.RetryBackoffMs, g.RetryLimit = queue.Options.RetryBackoffMs, queue.Options.RetryLimit

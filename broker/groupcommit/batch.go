@@ -240,7 +240,7 @@ func (bt *batch) keep(live []int32, verified store.Watermark) {
 	switch {
 	case len(bt.next) == 0:
 		bt.nextVerified = verified
-	case bt.nextVerified.Life != verified.Life: // the halves of a segment reached different database incarnations
+	case bt.nextVerified.Incarnation != verified.Incarnation: // the halves of a segment reached different database incarnations
 		bt.nextVerified = noWatermark
 	default:
 		bt.nextVerified = bt.nextVerified.Below(verified.Offset + 1)

@@ -33,15 +33,15 @@ type fakeDB struct {
 	// searchLimit, if positive, is how many offsets a shared commit searches.
 	searchLimit int64
 
-	mu     sync.Mutex
-	clock  time.Time // of the database
-	parts  map[int64]*fakePart
-	busy   map[int64]int  // how many more calls find the row held
-	closed map[int64]bool // take sealed segments only
-	calls  []call
-	flying map[int64]bool
-	probed int // rows looked at by probes
-	life   pg.Life
+	mu          sync.Mutex
+	clock       time.Time // of the database
+	parts       map[int64]*fakePart
+	busy        map[int64]int  // how many more calls find the row held
+	closed      map[int64]bool // take sealed segments only
+	calls       []call
+	flying      map[int64]bool
+	probed      int // rows looked at by probes
+	incarnation pg.Incarnation
 }
 
 type errorReporter interface {
@@ -159,7 +159,7 @@ func (db *fakeDB) check(s store.Segment) offered {
 
 // counts returns the offset that a watermark guarantees in the current database incarnation.
 func (db *fakeDB) counts(w store.Watermark) int64 {
-	if w.Life != db.life {
+	if w.Incarnation != db.incarnation {
 		return -1
 	}
 	return w.Offset
@@ -169,14 +169,14 @@ func (db *fakeDB) counts(w store.Watermark) int64 {
 func (db *fakeDB) failover(p int64, n int) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	db.life++
+	db.incarnation++
 	part := db.parts[p]
 	part.messages, part.stamps, part.payloads = part.messages[:n], part.stamps[:n], part.payloads[:n]
 	part.rows = slices.DeleteFunc(part.rows, func(r fakeRow) bool { return r.base >= int64(n) })
 }
 
 func (db *fakeDB) verdict(s store.Segment, wait bool, ids []string) (v store.PushVerdict) {
-	defer func() { v.Life = db.life }()
+	defer func() { v.Incarnation = db.incarnation }()
 	p := db.parts[s.PartitionID]
 	if p == nil {
 		return store.PushVerdict{Status: store.PushMissing}
@@ -261,7 +261,7 @@ func (db *fakeDB) Sidecar(ctx context.Context, read store.SidecarRead, each func
 		db.mu.Unlock()
 		return store.Watermark{Offset: -1}, nil
 	}
-	life, rows, last, since := db.life, slices.Clone(p.rows), int64(len(p.messages))-1, db.clock.Add(-read.Window)
+	incarnation, rows, last, since := db.incarnation, slices.Clone(p.rows), int64(len(p.messages))-1, db.clock.Add(-read.Window)
 	db.mu.Unlock()
 	for _, r := range rows {
 		end := r.base + int64(len(r.hashes)) - 1
@@ -278,7 +278,7 @@ func (db *fakeDB) Sidecar(ctx context.Context, read store.SidecarRead, each func
 		each(store.SidecarRow{Base: r.base, End: end, CreatedAt: r.at, Hashes: hashes})
 		clear(hashes) // they are valid during the call only
 	}
-	return store.Watermark{Offset: last, Life: life}, ctx.Err()
+	return store.Watermark{Offset: last, Incarnation: incarnation}, ctx.Err()
 }
 
 // foreign stores messages as another broker would.

@@ -196,7 +196,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 		w.segs = append(w.segs, store.Segment{
 			PartitionID:  p.batch.part.ID,
 			PartitionUID: p.batch.part.UID,
-			Known:        p.batch.part.Life,
+			Known:        p.batch.part.Incarnation,
 			Tenant:       p.batch.part.Tenant,
 			Queue:        p.batch.part.Queue,
 			Count:        len(p.live),
@@ -292,7 +292,7 @@ func (w *worker) duplicates(p *part, s *store.Segment, v *store.PushVerdict) {
 	if s.Matches != nil {
 		p.keepUndecided(p.dropMatches())
 	} else {
-		p.keepUndecided(store.Watermark{Offset: v.LastOffset, Life: v.Life})
+		p.keepUndecided(store.Watermark{Offset: v.LastOffset, Incarnation: v.Incarnation})
 	}
 	w.compareWatermark(bt.entry, v)
 }
@@ -301,7 +301,7 @@ func (w *worker) duplicates(p *part, s *store.Segment, v *store.PushVerdict) {
 func (w *worker) compareWatermark(e *entry, v *store.PushVerdict) {
 	if e != nil && e.complete {
 		switch {
-		case v.LastOffset < e.verified || v.Life != e.life:
+		case v.LastOffset < e.verified || v.Incarnation != e.incarnation:
 			w.cacheStale = true
 		case v.LastOffset > e.verified:
 			e.stale = true

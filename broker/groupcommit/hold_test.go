@@ -35,7 +35,7 @@ func (w *world) write(h *groupcommit.Held, p int64, ids ...string) {
 	row := w.db.parts[p].rows[len(w.db.parts[p].rows)-1]
 	w.db.mu.Unlock()
 	segment := &store.Segment{PartitionID: p, Hashes: hashesOf(ids...)}
-	h.StoredSegment(segment, &store.PushVerdict{Base: row.base, CreatedAt: row.at, Life: w.db.life})
+	h.StoredSegment(segment, &store.PushVerdict{Base: row.base, CreatedAt: row.at, Incarnation: w.db.incarnation})
 }
 
 func TestPushesWaitWhileTheirPartitionIsHeld(t *testing.T) {

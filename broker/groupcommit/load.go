@@ -133,14 +133,14 @@ func (f *Committer) fill(ctx context.Context, part *store.Partition, e *entry, p
 		return errNoRoom
 	case err != nil:
 		return err
-	case e.complete && e.life != upTo.Life:
+	case e.complete && e.incarnation != upTo.Incarnation:
 		return errNewIncarnation
 	}
 	if page.Indexed {
 		e.markIndexed()
 	}
 	e.verified = max(e.verified, upTo.Offset, e.top)
-	e.top, e.life = e.verified, upTo.Life
+	e.top, e.incarnation = e.verified, upTo.Incarnation
 	e.complete, e.stale = true, page.Remaining > 0
 	return nil
 }

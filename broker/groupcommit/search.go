@@ -49,8 +49,8 @@ func (f *Committer) newSearch(part store.Partition, e *entry, ids []dedup.ID, ve
 		part: part, ids: ids, wanted: map[store.Hash][]dedup.Offsets{}, matches: map[store.Hash]int64{}, verified: verified, after: verified.Offset,
 		page: firstPage, toEnd: true, overflow: f.cache.limit < 0 || e != nil && e.noRoom, scans: true, indexedTo: -1,
 	}
-	if e.covers(part.DedupWindow) && (verified.Offset < 0 || verified.Life == e.life) {
-		s.verified, s.toEnd = store.Watermark{Offset: max(e.verified, verified.Offset), Life: e.life}, e.stale
+	if e.covers(part.DedupWindow) && (verified.Offset < 0 || verified.Incarnation == e.incarnation) {
+		s.verified, s.toEnd = store.Watermark{Offset: max(e.verified, verified.Offset), Incarnation: e.incarnation}, e.stale
 		e.locate(ids, func(i int, from, to int64, evicted bool) bool {
 			s.want(&ids[i], from, to)
 			s.overflow = s.overflow || evicted
@@ -127,10 +127,10 @@ func (s *search) read(ctx context.Context, db Pusher, page *dedup.Page) (store.W
 	switch {
 	case err != nil:
 		return upTo, err
-	case upTo.Life != s.verified.Life && s.verified != noWatermark:
+	case upTo.Incarnation != s.verified.Incarnation && s.verified != noWatermark:
 		return upTo, errNewIncarnation
 	}
-	s.after, s.verified.Life = max(s.after, upTo.Offset), upTo.Life
+	s.after, s.verified.Incarnation = max(s.after, upTo.Offset), upTo.Incarnation
 	return upTo, nil
 }
 
@@ -297,7 +297,7 @@ func (p *part) dropMatches() store.Watermark {
 // unverified schedules a search for a part that the database has refused to search in a shared commit.
 func (w *worker) unverified(p *part, v *store.PushVerdict) {
 	bt, verified := p.batch, p.dropMatches()
-	if verified.Life != v.Life {
+	if verified.Incarnation != v.Incarnation {
 		verified = noWatermark
 	}
 	bt.keep(p.live, verified)

@@ -20,21 +20,21 @@ import (
 // few small arrays. Ages come from created_at, which never decreases within a partition, so the broker's clock plays no
 // part.
 type entry struct {
-	partition  int64
-	uid        uuid.UUID
-	window     time.Duration
-	complete   bool
-	noRoom     bool      // it is empty because it did not fit
-	stale      bool      // there are rows after verified: load them before the next push
-	verified   int64     // the watermark
-	life       pg.Life   // the database incarnation that the ids came from
-	top        int64     // the highest offset added
-	reloadedAt time.Time // when its last reload began or ended
-	resetAt    time.Time // when it was last emptied to get its unindexed ids back
-	searches   int       // of its evicted ids, since its last reload
-	searchCost int64     // and their sum of search.cost
-	notBefore  time.Time // no load before this time
-	expected   time.Time // when ExpectOtherWriters last made it stale
+	partition   int64
+	uid         uuid.UUID
+	window      time.Duration
+	complete    bool
+	noRoom      bool           // it is empty because it did not fit
+	stale       bool           // there are rows after verified: load them before the next push
+	verified    int64          // the watermark
+	incarnation pg.Incarnation // the database incarnation that the ids came from
+	top         int64          // the highest offset added
+	reloadedAt  time.Time      // when its last reload began or ended
+	resetAt     time.Time      // when it was last emptied to get its unindexed ids back
+	searches    int            // of its evicted ids, since its last reload
+	searchCost  int64          // and their sum of search.cost
+	notBefore   time.Time      // no load before this time
+	expected    time.Time      // when ExpectOtherWriters last made it stale
 
 	// mu lets the cache evict slices of a pinned entry. It guards these fields and changes of window, and comes after Committer.mu.
 	mu                     sync.Mutex
@@ -59,7 +59,7 @@ type entry struct {
 func (e *entry) reset(window time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.window, e.complete, e.stale, e.noRoom, e.life = window, false, false, false, 0
+	e.window, e.complete, e.stale, e.noRoom, e.incarnation = window, false, false, false, 0
 	e.verified, e.top = -1, -1
 	e.slices, e.bytes, e.tableBytes, e.ids = nil, 0, 0, 0
 }
@@ -79,7 +79,9 @@ func (e *entry) covers(window time.Duration) bool {
 }
 
 // watermark returns the watermark of a complete entry.
-func (e *entry) watermark() store.Watermark { return store.Watermark{Offset: e.verified, Life: e.life} }
+func (e *entry) watermark() store.Watermark {
+	return store.Watermark{Offset: e.verified, Incarnation: e.incarnation}
+}
 
 // watermarkFor returns the watermark up to which none of ids is stored.
 func (e *entry) watermarkFor(ids []dedup.ID) store.Watermark {
@@ -94,11 +96,11 @@ func (e *entry) watermarkFor(ids []dedup.ID) store.Watermark {
 // learn records the ids of a stored segment. It reports whether the database has changed incarnation or lost data. e may
 // be nil.
 func (e *entry) learn(window time.Duration, s *store.Segment, v *store.PushVerdict) (rewound bool) {
-	base, life := v.Base, v.Life
+	base, incarnation := v.Base, v.Incarnation
 	switch {
 	case e == nil:
 		return false
-	case e.complete && (base <= e.verified || life != e.life):
+	case e.complete && (base <= e.verified || incarnation != e.incarnation):
 		return true
 	case e.complete && base > e.verified+1:
 		e.stale = true
@@ -107,7 +109,7 @@ func (e *entry) learn(window time.Duration, s *store.Segment, v *store.PushVerdi
 		return false
 	case !e.complete: // the partition's first message, so there are no other ids
 		e.reset(window)
-		e.complete, e.life = true, life
+		e.complete, e.incarnation = true, incarnation
 	}
 	e.verified = base + int64(len(s.Hashes)/16) - 1
 	e.add(&store.SidecarRow{Base: base, End: e.verified, CreatedAt: v.CreatedAt, Hashes: s.Hashes, IDRanges: s.IDRanges})

@@ -35,7 +35,7 @@ func (s *Store) ackAndClaim(ctx context.Context, conn *pgx.Conn, b *ackBundle, j
 		_, err := s.runLimited(ctx, conn, ack)
 		return false, err
 	}
-	bundle := newClaimBundle(claims, pg.LifeOf(conn))
+	bundle := newClaimBundle(claims, pg.IncarnationOf(conn))
 	claim, ok := bundle.ready(false, s.claimDeadline())
 	if !ok {
 		_, err := s.runLimited(ctx, conn, ack)

@@ -22,14 +22,14 @@ type BrowseFilter struct {
 
 // BrowseLane is a partition with messages in a time window, and who has read how far.
 type BrowseLane struct {
-	ID        int64
-	UID       uuid.UUID
-	Name      string
-	Queue     Queue
-	Low, High int64 // offsets within the window and the log, inclusive; Low > High: none
-	LogStart  int64
-	Cursors   []BrowseCursor
-	Life      Life // in which ID is the partition's
+	ID          int64
+	UID         uuid.UUID
+	Name        string
+	Queue       Queue
+	Low, High   int64 // offsets within the window and the log, inclusive; Low > High: none
+	LogStart    int64
+	Cursors     []BrowseCursor
+	Incarnation Incarnation // in which ID is the partition's
 
 	LastCreatedAt time.Time // of its newest message, even outside the window; zero if unknown
 }
@@ -167,7 +167,7 @@ func scanLane(row pgx.Row) (*BrowseLane, error) {
 // One read, no lock; its cost follows the partitions that the names choose.
 func (s *Store) BrowseLanes(ctx context.Context, tenant uuid.UUID, f BrowseFilter, most int) ([]*BrowseLane, error) {
 	var all []*BrowseLane
-	life, err := s.queryIn(ctx, 0, "browse partitions", browseLanes, []any{
+	incarnation, err := s.queryIn(ctx, 0, "browse partitions", browseLanes, []any{
 		tenant, optional(f.Queue), optional(f.Partition), optional(f.Namespace), optional(f.Task), f.From, f.Before, most,
 	}, func(rows pgx.Rows) error {
 		l, err := scanLane(rows)
@@ -178,7 +178,7 @@ func (s *Store) BrowseLanes(ctx context.Context, tenant uuid.UUID, f BrowseFilte
 		return nil, err
 	}
 	for _, l := range all {
-		l.Life = life
+		l.Incarnation = incarnation
 	}
 	return all, nil
 }
@@ -186,12 +186,12 @@ func (s *Store) BrowseLanes(ctx context.Context, tenant uuid.UUID, f BrowseFilte
 // Lane returns a partition of the tenant with its cursors, nil when there is none.
 func (s *Store) Lane(ctx context.Context, tenant, uid uuid.UUID) (*BrowseLane, error) {
 	var l *BrowseLane
-	life, err := s.queryIn(ctx, 0, "read partition", laneByUID, []any{tenant, uid}, func(rows pgx.Rows) (err error) {
+	incarnation, err := s.queryIn(ctx, 0, "read partition", laneByUID, []any{tenant, uid}, func(rows pgx.Rows) (err error) {
 		l, err = scanLane(rows)
 		return err
 	})
 	if l != nil {
-		l.Life = life
+		l.Incarnation = incarnation
 	}
 	return l, err
 }
@@ -240,14 +240,14 @@ func splitRanges(ranges []OffsetRange) (ids, lows, highs []int64) {
 type SegmentAddress struct{ Partition, Base int64 }
 
 // Segments returns the segments at the addresses, in their order; one that retention has removed has no blob.
-func (s *Store) Segments(ctx context.Context, tenant uuid.UUID, known Life, at []SegmentAddress) ([]StoredSegment, error) {
+func (s *Store) Segments(ctx context.Context, tenant uuid.UUID, known Incarnation, at []SegmentAddress) ([]StoredSegment, error) {
 	ids, bases := make([]int64, len(at)), make([]int64, len(at))
 	out := make([]StoredSegment, len(at))
 	for i, a := range at {
 		ids[i], bases[i] = a.Partition, a.Base
 		out[i].Base = a.Base
 	}
-	life, err := s.queryIn(ctx, known, "read segments", segmentBlobs, []any{ids, bases, tenant}, func(rows pgx.Rows) error {
+	incarnation, err := s.queryIn(ctx, known, "read segments", segmentBlobs, []any{ids, bases, tenant}, func(rows pgx.Rows) error {
 		var n int64
 		var g StoredSegment
 		err := rows.Scan(&n, &g.End, &g.CreatedAt, &g.Blob)
@@ -258,7 +258,7 @@ func (s *Store) Segments(ctx context.Context, tenant uuid.UUID, known Life, at [
 		return err
 	})
 	for i := range out {
-		out[i].Life = life
+		out[i].Incarnation = incarnation
 	}
 	return out, err
 }
@@ -279,7 +279,7 @@ func (s *Store) Message(ctx context.Context, l *BrowseLane, transactionID string
 	hash := segment.HashID(transactionID)
 	var m *StoredMessage
 	args := []any{l.ID, l.LogStart, hash[:], l.Queue.Tenant}
-	_, err := s.queryIn(ctx, l.Life, "find message", messageByHash, args, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, l.Incarnation, "find message", messageByHash, args, func(rows pgx.Rows) error {
 		found := StoredMessage{PartitionID: l.ID, PartitionUID: l.UID}
 		var end int64
 		var blob []byte

@@ -73,15 +73,15 @@ const claimRounds = 4
 //
 // A pop whose first candidate is Unordered takes one span of one partition instead, and may wait briefly for its cursor.
 //
-// A candidate whose Origin was looked up in another life of the database than it is in now is ClaimStale.
+// A candidate whose Origin was looked up in another incarnation of the database than it is in now is ClaimStale.
 func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, error) {
-	// One session for all rounds, and before the first: what the ids are worth depends on the life of the database.
+	// One session for all rounds, and before the first: what the ids are worth depends on the incarnation of the database.
 	conn, err := s.acquire(needsHeartbeat(ctx), claimBundleCall.op)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Release()
-	b := newClaimBundle(claims, pg.LifeOf(conn.Conn()))
+	b := newClaimBundle(claims, pg.IncarnationOf(conn.Conn()))
 	if err := s.claimAll(ctx, conn.Conn(), b); err != nil {
 		// The caller may repeat a bundle that has failed, so it must not fail after one of its statements has committed work.
 		if !callerRepeats(ctx, err) && (!b.wrote || wire.AsError(err).Outcome == wire.OutcomeUnknown) {
@@ -141,13 +141,13 @@ type slot struct{ claim, candidate int }
 
 // claimBundle is the state of one ClaimBundle call over its rounds.
 type claimBundle struct {
-	claims  []Claim
-	results [][]Claimed
-	open    [][]bool // by claim and candidate: no final verdict yet
-	took    []bool   // by claim: something is taken or too large, so it is not asked again
-	served  []bool   // by claim: a statement that took messages for it has committed
-	wrote   bool     // a statement that took messages or completed leases has committed
-	life    pg.Life  // of the session that is asked
+	claims      []Claim
+	results     [][]Claimed
+	open        [][]bool       // by claim and candidate: no final verdict yet
+	took        []bool         // by claim: something is taken or too large, so it is not asked again
+	served      []bool         // by claim: a statement that took messages for it has committed
+	wrote       bool           // a statement that took messages or completed leases has committed
+	incarnation pg.Incarnation // of the session that is asked
 
 	// The round: the pops that ask, and their candidates, each with the 1-based number of its pop.
 	pops  []int
@@ -163,14 +163,14 @@ type claimBundle struct {
 // shadow is a candidate left out of a round because an earlier pop of the bundle wants the same cursor.
 type shadow struct{ of, by slot }
 
-func newClaimBundle(claims []Claim, life pg.Life) *claimBundle {
+func newClaimBundle(claims []Claim, incarnation pg.Incarnation) *claimBundle {
 	total := 0
 	for i := range claims {
 		total += len(claims[i].Candidates)
 	}
 	b := &claimBundle{
 		claims: claims, results: make([][]Claimed, len(claims)), open: make([][]bool, len(claims)), took: make([]bool, len(claims)),
-		keys: make(map[claimKey]slot, total), life: life, served: make([]bool, len(claims)),
+		keys: make(map[claimKey]slot, total), incarnation: incarnation, served: make([]bool, len(claims)),
 	}
 	all, open := make([]Claimed, total), make([]bool, total)
 	for i := range claims {
@@ -183,7 +183,7 @@ func newClaimBundle(claims []Claim, life pg.Life) *claimBundle {
 			switch of := claims[i].gate(j).Of; {
 			case of.Queue < 0:
 				b.results[i][j].Status, b.open[i][j] = ClaimMissing, false
-			case of != (Origin{}) && of.Life != life:
+			case of != (Origin{}) && of.Incarnation != incarnation:
 				b.results[i][j].Status, b.open[i][j] = ClaimStale, false
 			case claims[i].gate(j).Unordered != claims[i].gate(0).Unordered:
 				b.open[i][j] = false // left for another pop
@@ -302,7 +302,7 @@ func (b *claimBundle) absorb(r [][]byte) {
 			}
 		}
 		out.Segments = append(out.Segments, StoredSegment{
-			Base: asInt8(r[claimBase]), End: asInt8(r[claimEnd]), CreatedAt: asTime(r[claimCreated]), Blob: bytes.Clone(r[claimBlob]), Life: b.life,
+			Base: asInt8(r[claimBase]), End: asInt8(r[claimEnd]), CreatedAt: asTime(r[claimCreated]), Blob: bytes.Clone(r[claimBlob]), Incarnation: b.incarnation,
 		})
 	case stateEmpty:
 		*open, out.Status = false, ClaimEmpty

@@ -223,7 +223,7 @@ func (r *spanRows) write(c *call, leaseAsync bool, lockTimeout time.Duration) {
 
 // cached returns the base offset of the segment that the caller has for a candidate, or -1.
 func (r *spanRows) cached(at slot) int64 {
-	if s := r.b.claims[at.claim].Cached; s != nil && s.Life == r.b.life && at.candidate == 0 {
+	if s := r.b.claims[at.claim].Cached; s != nil && s.Incarnation == r.b.incarnation && at.candidate == 0 {
 		return s.Base
 	}
 	return -1
@@ -254,7 +254,7 @@ func (r *spanRows) absorb(row [][]byte) {
 
 // noteBatches gives a segment to the run's next pops, or adds it to the batch of the previous one.
 func (r *spanRows) noteBatches(run *spanRun, row [][]byte) {
-	s := StoredSegment{Base: asInt8(row[spanBase]), End: asInt8(row[spanEnd]), CreatedAt: asTime(row[spanCreated]), Life: r.b.life}
+	s := StoredSegment{Base: asInt8(row[spanBase]), End: asInt8(row[spanEnd]), CreatedAt: asTime(row[spanCreated]), Incarnation: r.b.incarnation}
 	if row[spanBlob] != nil {
 		s.Blob = bytes.Clone(row[spanBlob])
 		r.last = s

@@ -31,7 +31,7 @@ func TestARunOfJobsIsOneRowAndKeepsItsLimits(t *testing.T) {
 		for i := 1; i < 32; i++ {
 			claims, slots = append(claims, j.wish(1)), append(slots, slot{claim: i})
 		}
-		b, c, rows := newClaimBundle(claims, pg.LifeOf(conn)), newCall(), 0
+		b, c, rows := newClaimBundle(claims, pg.IncarnationOf(conn)), newCall(), 0
 		r := newSpanRows(b, slots, []carried{{Completion: claims[0].Completes[0]}})
 		r.write(c, true, defaultCursorWait)
 		c.int8(0)
@@ -124,7 +124,7 @@ func TestCompletingAndClaimingStaysCheapUnderASnapshot(t *testing.T) {
 			claims[i] = j.wish(1)
 		}
 		claims[0].Completes, done = done, nil
-		b, tx := newClaimBundle(claims, pg.LifeOf(conn)), noError(conn.Begin(w.ctx))
+		b, tx := newClaimBundle(claims, pg.IncarnationOf(conn)), noError(conn.Begin(w.ctx))
 		before := buffers()
 		noError(0, w.store.claimSpans(w.ctx, conn, b))
 		used = append(used, buffers()-before)

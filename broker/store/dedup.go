@@ -101,7 +101,7 @@ func (s *Store) Sidecar(ctx context.Context, r SidecarRead, each func(SidecarRow
 	c.int8(window.Microseconds())
 	c.uuid(r.Tenant)
 	if page.Lookup != nil {
-		return Watermark{r.After, pg.LifeOf(conn.Conn())}, lookUp(ctx, conn.Conn(), c, page.Lookup)
+		return Watermark{r.After, pg.IncarnationOf(conn.Conn())}, lookUp(ctx, conn.Conn(), c, page.Lookup)
 	}
 	c.int8(page.Offsets)
 	c.int8(page.SkipOrdered.Microseconds())
@@ -117,7 +117,7 @@ func (s *Store) Sidecar(ctx context.Context, r SidecarRead, each func(SidecarRow
 	if err != nil {
 		return upTo, err
 	}
-	return Watermark{last, pg.LifeOf(conn.Conn())}, nil
+	return Watermark{last, pg.IncarnationOf(conn.Conn())}, nil
 }
 
 // lookUp fills in the results of l. c has the parameters that searchIndex shares with sidecar.

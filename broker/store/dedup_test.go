@@ -25,7 +25,7 @@ func TestDuplicateReportsTheLowestOriginal(t *testing.T) {
 	w.push(again)
 
 	v := w.push(w.segment(p, "b", "new", "c"))[0]
-	want := PushVerdict{Status: PushDuplicate, LastOffset: 3, Life: 1, Dups: []Dup{
+	want := PushVerdict{Status: PushDuplicate, LastOffset: 3, Incarnation: 1, Dups: []Dup{
 		{Frame: 0, Offset: 1, CreatedAt: first.CreatedAt},
 		{Frame: 2, Offset: 2, CreatedAt: v.Dups[1].CreatedAt},
 	}}
@@ -106,7 +106,7 @@ func TestVerifiedNarrowsTheProbe(t *testing.T) {
 		{"a", Watermark{-1, 1}, PushDuplicate},
 		{"c", Watermark{1, 1}, PushDuplicate}, // inside the first row
 		{"d", Watermark{2, 1}, PushDuplicate},
-		{"d", Watermark{3, 2}, PushDuplicate}, // the word of another life of the database counts for nothing
+		{"d", Watermark{3, 2}, PushDuplicate}, // the word of another incarnation of the database counts for nothing
 		{"d", Watermark{3, 0}, PushDuplicate},
 		{"d", Watermark{3, 1}, PushStored}, // vouched for: the probe does not look
 		{"a", Watermark{2, 1}, PushStored},
@@ -157,7 +157,7 @@ func TestSidecarThenPushIsExact(t *testing.T) {
 		t.Fatalf("written after the read: got %+v", v)
 	}
 	s = w.segment(p, "fresh")
-	s.Verified = Watermark{v.LastOffset, v.Life}
+	s.Verified = Watermark{v.LastOffset, v.Incarnation}
 	if v := w.push(s)[0]; v.Status != PushStored {
 		t.Fatalf("the rest: got %+v", v)
 	}
@@ -261,7 +261,7 @@ func TestRacingSessionsStoreEveryIDOnce(t *testing.T) {
 					}
 					v := vs[0]
 					// The probe saw every row up to here for all of the batch: its rest is probed above only.
-					verified = Watermark{v.LastOffset, v.Life}
+					verified = Watermark{v.LastOffset, v.Incarnation}
 					switch v.Status {
 					case PushStored:
 						for i, id := range batch {

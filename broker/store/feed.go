@@ -81,7 +81,7 @@ func (s *Store) NewChanges(ctx context.Context, window time.Duration, known func
 	if err != nil {
 		return nil, Shared{}, err
 	}
-	now.Life, now.Timeline = pg.LifeOf(conn.Conn()), pg.TimelineOf(conn.Conn())
+	now.Incarnation, now.Timeline = pg.IncarnationOf(conn.Conn()), pg.TimelineOf(conn.Conn())
 	return written, now, nil
 }
 

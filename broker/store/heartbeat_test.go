@@ -182,7 +182,7 @@ func TestAClaimSentBeforeAnOutageEndsNoLease(t *testing.T) {
 		j.exec("SELECT pg_sleep(5.1)")
 		c := j.wish(1)
 		c.Unordered = j.held.Unordered
-		b := newClaimBundle([]Claim{c}, pg.LifeOf(conn.Conn()))
+		b := newClaimBundle([]Claim{c}, pg.IncarnationOf(conn.Conn()))
 		if err = j.store.claimSpans(j.ctx, conn.Conn(), b); err == nil && b.next() {
 			err = j.store.claimRound(j.ctx, conn.Conn(), b)
 		}

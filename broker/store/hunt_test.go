@@ -88,7 +88,7 @@ func (h *hunter) claims() (cs []Claim) {
 	q, _ := h.db.LookupQueue(h.ctx, h.tenant, "sales.q") // a wrong kind only makes the claim miss
 	for _, p := range h.partitions() {
 		cs = append(cs, Claim{
-			Candidates: []int64{p.ID}, Of: Origin{p.QueueID, p.Life}, Group: group, Worker: uuid.Must(uuid.NewV7()), Lease: time.Second,
+			Candidates: []int64{p.ID}, Of: Origin{p.QueueID, p.Incarnation}, Group: group, Worker: uuid.Must(uuid.NewV7()), Lease: time.Second,
 			Budget: 1 + h.IntN(5), AutoAck: h.IntN(4) == 0, Unordered: q != nil && q.Options.Unordered,
 		})
 	}

@@ -46,7 +46,7 @@ func pops(worker int, auto bool) op {
 		defer conn.Release()
 		b := newClaimBundle([]Claim{{
 			Candidates: []int64{sc.lane.id}, Group: stageGroup, Worker: sc.workers[worker], Lease: sceneLease, Budget: 2, MaxPartitions: 1, AutoAck: auto,
-		}}, pg.LifeOf(conn.Conn()))
+		}}, pg.IncarnationOf(conn.Conn()))
 		if err := s.claimReady(sc.ctx, conn.Conn(), b); err != nil {
 			return failed(err)
 		}

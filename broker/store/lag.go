@@ -173,7 +173,7 @@ func (s *Store) EachDepth(ctx context.Context, q *Queue, group string, each func
 	if group == "" {
 		sql, args = slowestDepth, []any{q.ID, q.Tenant}
 	}
-	_, err = s.queryIn(ctx, q.Life, "queue depth", sql, args, func(rows pgx.Rows) error {
+	_, err = s.queryIn(ctx, q.Incarnation, "queue depth", sql, args, func(rows pgx.Rows) error {
 		var name *string
 		var d PartitionDepth
 		if err := rows.Scan(&conflation, &name, &d.Pending, &d.Processing, &d.Retrying); err != nil || name == nil {

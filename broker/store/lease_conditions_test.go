@@ -195,7 +195,7 @@ UPDATE queen.log_consumers SET lease_expires_at = lease_expires_at - interval '2
 
 // leases reports whether one path, without its fallbacks, leases the message. It rolls back, so all paths see the same rows.
 func (c *leaseCase) leases(unordered bool, path func(*claimBundle) error) bool {
-	b := newClaimBundle([]Claim{c.request(unordered)}, pg.LifeOf(c.conn))
+	b := newClaimBundle([]Claim{c.request(unordered)}, pg.IncarnationOf(c.conn))
 	tx, err := c.conn.Begin(c.ctx)
 	if err == nil {
 		err = errors.Join(path(b), tx.Rollback(c.ctx))
@@ -218,7 +218,7 @@ func (c *leaseCase) viaClaimSpans(b *claimBundle) error { return c.store.claimSp
 // viaRun claims as a worker with several free slots does after an ack.
 func (c *leaseCase) viaRun(b *claimBundle) error {
 	b.claims[0].Completes = []Completion{{Partition: c.lane.id, Lease: uuid.New()}}
-	*b = *newClaimBundle(append(b.claims, c.request(true)), b.life)
+	*b = *newClaimBundle(append(b.claims, c.request(true)), b.incarnation)
 	return c.viaClaimSpans(b)
 }
 
@@ -231,7 +231,7 @@ func (c *leaseCase) viaLeasePushed(b *claimBundle) error {
 	if _, err := c.conn.Exec(c.ctx, "UPDATE queen.log_partitions SET last_created_at = now() WHERE id = $1", c.lane.id); err != nil {
 		return err
 	}
-	e := leasePushed([]pushedClaim{{&b.claims[0], &Segment{PartitionID: c.lane.id, Count: 1}, &b.results[0][0]}}, b.life, 0)
+	e := leasePushed([]pushedClaim{{&b.claims[0], &Segment{PartitionID: c.lane.id, Count: 1}, &b.results[0][0]}}, b.incarnation, 0)
 	defer e.call.release()
 	return runOn(c.ctx, c.conn, e.hot, e.call, e.each)
 }

@@ -104,7 +104,7 @@ func (s *Store) Queues(ctx context.Context, tenant uuid.UUID, f ResourceFilter) 
 
 // EachPartition calls each for the partitions of a queue in bytewise order of their names. One read, no lock. each must not block.
 func (s *Store) EachPartition(ctx context.Context, q *Queue, each func(*PartitionDetail)) error {
-	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitions, []any{q.ID, q.Tenant}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Incarnation, "list partitions", queuePartitions, []any{q.ID, q.Tenant}, func(rows pgx.Rows) error {
 		var p PartitionDetail
 		if err := p.scan(rows); err != nil {
 			return err

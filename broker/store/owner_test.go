@@ -35,7 +35,7 @@ func (w *world) newCaller(tenant uuid.UUID, name string) *caller {
 	c.q = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, fmt.Sprintf(`{"queue":%q}`, name)), wire.ConfigureMerge, Caps{}))
 	jobs := fmt.Sprintf(`{"queue":"%s-jobs","unordered":true,"maxLeases":1}`, name)
 	c.jobQueue = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, jobs), wire.ConfigureMerge, Caps{}))
-	c.q.Life, c.jobQueue.Life = w.life(), w.life()
+	c.q.Incarnation, c.jobQueue.Incarnation = w.incarnation(), w.incarnation()
 	ps := noError(w.store.Provision(w.ctx, tenant, []Pair{{name, "p"}, {name + "-jobs", "p"}, {name, "idle"}, {name, "source"}}, Caps{}))
 	c.p, c.jobs, c.idle, c.source = ps[0], ps[1], ps[2], ps[3]
 	for _, p := range []Partition{c.p, c.jobs, c.source} {
@@ -73,7 +73,7 @@ func (c *caller) withIDsOf(owner *caller) *caller {
 
 func (c *caller) claimOf(q *Queue, p Partition, group string) Claim {
 	return Claim{
-		Candidates: []int64{p.ID}, Of: Origin{q.ID, q.Life}, QueueUID: q.UID, Unordered: q.Options.Unordered,
+		Candidates: []int64{p.ID}, Of: Origin{q.ID, q.Incarnation}, QueueUID: q.UID, Unordered: q.Options.Unordered,
 		Group: group, Worker: uuid.New(), Lease: time.Hour, Budget: 3, Ready: true,
 	}
 }
@@ -119,7 +119,7 @@ var tenantProbes = []ownerProbe{
 		return lookup.Indexed != nil
 	}},
 	{blobsCall.sql, func(c *caller) bool {
-		return noError(c.store.Blobs(c.ctx, c.tenant, c.life(), []SegmentKey{{c.p.ID, 0}}))[0].Blob != nil
+		return noError(c.store.Blobs(c.ctx, c.tenant, c.incarnation(), []SegmentKey{{c.p.ID, 0}}))[0].Blob != nil
 	}},
 	{segmentBlobs, func(c *caller) bool {
 		return noError(c.store.Segments(c.ctx, c.tenant, 0, []SegmentAddress{{c.p.ID, 0}}))[0].Blob != nil

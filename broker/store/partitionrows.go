@@ -20,7 +20,7 @@ ORDER BY p.name`)
 
 // EachPartitionActivity is EachPartition with what happened last on each partition.
 func (s *Store) EachPartitionActivity(ctx context.Context, q *Queue, each func(*PartitionDetail, PartitionActivity)) error {
-	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitionsActivity, []any{q.ID, q.Tenant}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Incarnation, "list partitions", queuePartitionsActivity, []any{q.ID, q.Tenant}, func(rows pgx.Rows) error {
 		var p PartitionDetail
 		var written *time.Time
 		var consumed int64

@@ -31,7 +31,7 @@ func (s *Store) Lookup(ctx context.Context, tenant uuid.UUID, pairs []Pair) ([]P
 	for i, p := range pairs {
 		found[i] = Partition{Tenant: tenant, Queue: p.Queue, Name: p.Partition}
 	}
-	life, err := s.queryIn(ctx, 0, "look up partitions", lookup, []any{tenant, queues, names}, func(rows pgx.Rows) error {
+	incarnation, err := s.queryIn(ctx, 0, "look up partitions", lookup, []any{tenant, queues, names}, func(rows pgx.Rows) error {
 		var ordinal, window int32
 		var id, queue int64
 		var uid uuid.UUID
@@ -47,7 +47,7 @@ func (s *Store) Lookup(ctx context.Context, tenant uuid.UUID, pairs []Pair) ([]P
 		return nil, err
 	}
 	for i := range found {
-		found[i].Life = life
+		found[i].Incarnation = incarnation
 	}
 	return found, nil
 }

@@ -54,19 +54,19 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	if err != nil {
 		return nil, err
 	}
-	// The session comes first: what ids and watermarks are worth depends on the life of the database it began in.
+	// The session comes first: what ids and watermarks are worth depends on the incarnation of the database it began in.
 	conn, err := s.acquire(ctx, pushBundle.op)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Release()
-	life := pg.LifeOf(conn.Conn())
+	incarnation := pg.IncarnationOf(conn.Conn())
 	verdicts := make([]PushVerdict, len(segs))
 	order = slices.DeleteFunc(order, func(i int) bool {
-		if segs[i].Known == 0 || segs[i].Known == life {
+		if segs[i].Known == 0 || segs[i].Known == incarnation {
 			return false
 		}
-		verdicts[i] = PushVerdict{Status: PushMissing, Life: life}
+		verdicts[i] = PushVerdict{Status: PushMissing, Incarnation: incarnation}
 		return true
 	})
 	n := len(order)
@@ -76,7 +76,7 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	c := newCall()
 	defer c.release()
 	c.bool(wait)
-	c.transactionSegments(segs, order, life)
+	c.transactionSegments(segs, order, incarnation)
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
 	c.optionalUUIDs(n, func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
 	routine := pushBundle
@@ -87,7 +87,7 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	answered := 0
 	claimed, err := s.pushAndClaim(ctx, conn.Conn(), segs, routine, c, func(row [][]byte) {
 		v := &verdicts[order[asInt4(row[0])-1]]
-		if v.read(row, life); len(v.Dups)+len(v.Fenced) <= 1 { // a segment has a row for each of these
+		if v.read(row, incarnation); len(v.Dups)+len(v.Fenced) <= 1 { // a segment has a row for each of these
 			answered++
 		}
 	})
@@ -123,8 +123,8 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 }
 
 // read adds a row of pushBundle to its segment's verdict.
-func (v *PushVerdict) read(row [][]byte, life pg.Life) {
-	switch v.Life, v.Status = life, PushStatus(asInt2(row[1])); v.Status {
+func (v *PushVerdict) read(row [][]byte, incarnation pg.Incarnation) {
+	switch v.Incarnation, v.Status = incarnation, PushStatus(asInt2(row[1])); v.Status {
 	case PushStored:
 		v.Base, v.LastOffset, v.CreatedAt = asInt8(row[3]), asInt8(row[4]), asTime(row[5])
 	case PushDuplicate:
@@ -157,12 +157,12 @@ func (c *call) kafkaProducers(segs []Segment, order []int) bool {
 }
 
 // transactionSegments writes the parameters from partitions to hashes, which pushes and transactions have in common.
-func (c *call) transactionSegments(segs []Segment, order []int, life pg.Life) {
+func (c *call) transactionSegments(segs []Segment, order []int, incarnation pg.Incarnation) {
 	n := len(order)
 	c.int8s(n, func(i int) int64 { return segs[order[i]].PartitionID })
 	c.int4s(n, func(i int) int32 { return int32(segs[order[i]].Count) })
 	c.int8s(n, func(i int) int64 { return segs[order[i]].RawBytes })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(life) })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(incarnation) })
 	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
 	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
 	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })

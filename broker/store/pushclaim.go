@@ -40,7 +40,7 @@ func (s *Store) pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment
 			all, of = append(all, segs[i].Claims[k]), append(of, &segs[i])
 		}
 	}
-	b := newClaimBundle(all, pg.LifeOf(conn))
+	b := newClaimBundle(all, pg.IncarnationOf(conn))
 	var ordered, jobs []pushedClaim
 	for i := range all {
 		claim := pushedClaim{&all[i], of[i], &b.results[i][0]}
@@ -59,7 +59,7 @@ func (s *Store) pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment
 	steps := append(make([]execution, 0, 3), execution{push, c, each})
 	for _, claims := range [][]pushedClaim{ordered, jobs} {
 		if claims != nil {
-			lease := leasePushed(claims, b.life, s.claimDeadline())
+			lease := leasePushed(claims, b.incarnation, s.claimDeadline())
 			defer lease.call.release()
 			steps = append(steps, lease)
 		}
@@ -72,7 +72,7 @@ func (s *Store) pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment
 }
 
 // leasePushed builds the statement that leases the pushed messages, for claims on one kind of queue. The caller releases its call.
-func leasePushed(claims []pushedClaim, life pg.Life, deadline int64) execution {
+func leasePushed(claims []pushedClaim, incarnation pg.Incarnation, deadline int64) execution {
 	c, n := newCall(), len(claims)
 	c.texts(n, func(i int) string { return claims[i].Group })
 	c.uuids(n, func(i int) uuid.UUID { return claims[i].Worker })
@@ -92,7 +92,7 @@ func leasePushed(claims []pushedClaim, life pg.Life, deadline int64) execution {
 		*claim.result = Claimed{
 			PartitionID: claim.segment.PartitionID, Status: ClaimTook, UID: uuid.UUID(r[1]), Name: string(r[2]),
 			After: after, Through: asInt8(r[4]), LastOffset: last, Attempt: 1, Expires: asTime(r[5]),
-			Segments: []StoredSegment{{Base: after + 1, End: last, CreatedAt: asTime(r[6]), Blob: bytes.Clone(claim.segment.Blob), Life: life}},
+			Segments: []StoredSegment{{Base: after + 1, End: last, CreatedAt: asTime(r[6]), Blob: bytes.Clone(claim.segment.Blob), Incarnation: incarnation}},
 		}
 		if claim.Unordered {
 			claim.result.Left = &Remainder{MaxBatch: int(asInt4(r[7])), Next: asTime(r[8]), Leased: true}

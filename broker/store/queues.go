@@ -64,7 +64,7 @@ func (s *Store) LookupQueue(ctx context.Context, tenant uuid.UUID, queue string)
 		return nil, err
 	}
 	defer conn.Release()
-	q := &Queue{Life: pg.LifeOf(conn.Conn())}
+	q := &Queue{Incarnation: pg.IncarnationOf(conn.Conn())}
 	err = conn.QueryRow(ctx, queueByName, tenant, queue).Scan(q.fields()...)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
@@ -96,7 +96,7 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 		if err != nil {
 			return err
 		}
-		q = &Queue{Life: pg.LifeOf(tx.Conn())}
+		q = &Queue{Incarnation: pg.IncarnationOf(tx.Conn())}
 		if err := tx.QueryRow(ctx, queueForUpdate, tenant, req.Queue).Scan(q.fields()...); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func (s *Store) QueueStorage(ctx context.Context, q *Queue) (out wire.QueueStora
 		out.CompletedRetentionSeconds = q.Options.CompletedRetentionSeconds
 	}
 	args := []any{q.Tenant, q.ID, q.Options.RetentionSinkHold, previewPartitions}
-	_, err = s.queryIn(ctx, q.Life, "read storage by group", queueStorage, args, func(rows pgx.Rows) error {
+	_, err = s.queryIn(ctx, q.Incarnation, "read storage by group", queueStorage, args, func(rows pgx.Rows) error {
 		return rows.Scan(&out.RetainedBytes, &out.Partial, &out.CompletedBytes, &out.HeldBy)
 	})
 	return out, err

@@ -26,9 +26,9 @@ FROM queen.segment_blobs(queen.owned_partitions($3::uuid, $1), $2)`, false)
 
 // Range is what a reader gets of one entry, before the bytes of its segments are read.
 type Range struct {
-	Found       bool  // the queue exists
-	PartitionID int64 // 0 when the partition does not exist: its log is empty
-	Life        Life  // in which PartitionID is the partition's
+	Found       bool        // the queue exists
+	PartitionID int64       // 0 when the partition does not exist: its log is empty
+	Incarnation Incarnation // in which PartitionID is the partition's
 	LogStart    int64
 	LastOffset  int64
 	Segments    []StoredSegment // without their bytes; from the offset asked for, empty when it is not in the log
@@ -48,7 +48,7 @@ func (s *Store) FetchRanges(ctx context.Context, tenant uuid.UUID, entries []wir
 		queues[i], partitions[i], offsets[i], sizes[i], epochs[i] = e.Queue, e.Partition, e.Offset, e.MaxBytes, e.Epoch
 	}
 	out := make([]Range, n)
-	life, err := s.queryIn(ctx, 0, "fetch", sqlFetchRanges, []any{tenant, queues, partitions, offsets, sizes, records, total, epochs}, func(rows pgx.Rows) error {
+	incarnation, err := s.queryIn(ctx, 0, "fetch", sqlFetchRanges, []any{tenant, queues, partitions, offsets, sizes, records, total, epochs}, func(rows pgx.Rows) error {
 		var entry int
 		var r Range
 		var id, base, end, share *int64
@@ -70,7 +70,7 @@ func (s *Store) FetchRanges(ctx context.Context, tenant uuid.UUID, entries []wir
 		return nil
 	})
 	for i := range out {
-		out[i].Life = life
+		out[i].Incarnation = incarnation
 	}
 	return out, err
 }
@@ -78,17 +78,17 @@ func (s *Store) FetchRanges(ctx context.Context, tenant uuid.UUID, entries []wir
 // SegmentKey names a segment.
 type SegmentKey struct{ Partition, Base int64 }
 
-// Blobs reads the bytes of segments that were found in that life of the database, in another one it is an error; element
+// Blobs reads the bytes of segments that were found in that incarnation of the database, in another one it is an error; element
 // i answers keys[i] and has no bytes when retention has removed the segment.
-func (s *Store) Blobs(ctx context.Context, tenant uuid.UUID, life Life, keys []SegmentKey) ([]StoredSegment, error) {
+func (s *Store) Blobs(ctx context.Context, tenant uuid.UUID, incarnation Incarnation, keys []SegmentKey) ([]StoredSegment, error) {
 	out := make([]StoredSegment, len(keys))
 	conn, err := s.acquire(ctx, blobsCall.op)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Release()
-	if life != pg.LifeOf(conn.Conn()) {
-		return nil, errOtherLife(blobsCall.op)
+	if incarnation != pg.IncarnationOf(conn.Conn()) {
+		return nil, errOtherIncarnation(blobsCall.op)
 	}
 	c := newCall()
 	defer c.release()
@@ -96,7 +96,7 @@ func (s *Store) Blobs(ctx context.Context, tenant uuid.UUID, life Life, keys []S
 	c.int8s(len(keys), func(i int) int64 { return keys[i].Base })
 	c.uuid(tenant)
 	err = runOn(ctx, conn.Conn(), blobsCall, c, func(r [][]byte) {
-		out[asInt8(r[0])-1] = StoredSegment{Base: asInt8(r[1]), End: asInt8(r[2]), CreatedAt: asTime(r[3]), Blob: bytes.Clone(r[4]), Life: life}
+		out[asInt8(r[0])-1] = StoredSegment{Base: asInt8(r[1]), End: asInt8(r[2]), CreatedAt: asTime(r[3]), Blob: bytes.Clone(r[4]), Incarnation: incarnation}
 	})
 	return out, err
 }

@@ -66,7 +66,7 @@ func (b *claimBundle) ready(async bool, deadline int64) (execution, bool) {
 	c.bool(async)
 	c.int8s(n, func(i int) int64 { return pop(i).gate(slots[i].candidate).Of.Queue })
 	c.int8s(n, func(i int) int64 {
-		if s := pop(i).Cached; s != nil && s.Life == b.life && slots[i].candidate == 0 {
+		if s := pop(i).Cached; s != nil && s.Incarnation == b.incarnation && slots[i].candidate == 0 {
 			return s.Base
 		}
 		return -1
@@ -86,7 +86,7 @@ func (b *claimBundle) ready(async bool, deadline int64) (execution, bool) {
 			}
 		}
 		out.Segments = append(out.Segments, StoredSegment{
-			Base: asInt8(r[readyBase]), End: asInt8(r[readyEnd]), CreatedAt: asTime(r[readyCreated]), Blob: bytes.Clone(r[readyBlob]), Life: b.life,
+			Base: asInt8(r[readyBase]), End: asInt8(r[readyEnd]), CreatedAt: asTime(r[readyCreated]), Blob: bytes.Clone(r[readyBlob]), Incarnation: b.incarnation,
 		})
 	}}, true
 }

@@ -46,7 +46,7 @@ func (s *Store) PreviewRetention(ctx context.Context, q *Queue, o wire.QueueOpti
 		q.Tenant, q.ID, max(o.RetentionSeconds, 0), max(o.CompletedRetentionSeconds, 0), max(o.MaxWaitTimeSeconds, 0),
 		o.RetentionSinkHold, o.RetentionSinkHoldMaxSeconds, previewPartitions,
 	}
-	_, err = s.queryIn(ctx, q.Life, "preview retention", previewRetention, args, func(rows pgx.Rows) error {
+	_, err = s.queryIn(ctx, q.Incarnation, "preview retention", previewRetention, args, func(rows pgx.Rows) error {
 		return rows.Scan(&p.Messages, &p.Unfinished, &p.Partial)
 	})
 	return p, err

@@ -73,7 +73,7 @@ func (s *Store) commit(ctx context.Context, op, sql string, args, dest []any) er
 }
 
 // errOtherLife says that the database is not the one any more in which the ids at hand were looked up.
-func errOtherLife(op string) error {
+func errOtherIncarnation(op string) error {
 	e := wire.Wrap(wire.DatabaseUnavailable, fmt.Errorf("%s: the ids predate a database restart, failover or restore", op))
 	e.Detail, e.RetryAfter, e.Outcome = "the database restarted or failed over during the push", time.Second, wire.OutcomeNone
 	return e
@@ -85,19 +85,19 @@ func (s *Store) query(ctx context.Context, op, sql string, args []any, each func
 	return err
 }
 
-// queryIn is query with ids among its arguments that were looked up in the known life; 0: there are none. It returns the
-// life of the database that answers, and fails when that is another one.
-func (s *Store) queryIn(ctx context.Context, known Life, op, sql string, args []any, each func(pgx.Rows) error) (Life, error) {
+// queryIn is query with ids among its arguments that were looked up in the known incarnation; 0: there are none. It returns the
+// incarnation of the database that answers, and fails when that is another one.
+func (s *Store) queryIn(ctx context.Context, known Incarnation, op, sql string, args []any, each func(pgx.Rows) error) (Incarnation, error) {
 	conn, err := s.acquire(ctx, op)
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Release()
-	life := pg.LifeOf(conn.Conn())
-	if known != 0 && known != life {
-		return life, errOtherLife(op)
+	incarnation := pg.IncarnationOf(conn.Conn())
+	if known != 0 && known != incarnation {
+		return incarnation, errOtherIncarnation(op)
 	}
-	return life, queryOn(ctx, conn.Conn(), op, sql, args, each)
+	return incarnation, queryOn(ctx, conn.Conn(), op, sql, args, each)
 }
 
 // queryer is a pool, or a session of one.

@@ -19,8 +19,8 @@ type strays struct {
 }
 
 type stray struct {
-	backend string // pg.BackendOf
-	life    Life
+	backend     string // pg.BackendOf
+	incarnation Incarnation
 }
 
 // maxStrays bounds what is remembered where nobody asks (Lingering), which is where there is no spool.
@@ -34,7 +34,7 @@ func (s *strays) note(conn session) {
 		if len(s.all) == maxStrays {
 			s.all = slices.Delete(s.all, 0, 1)
 		}
-		s.all = append(s.all, stray{pg.BackendOf(c), pg.LifeOf(c)})
+		s.all = append(s.all, stray{pg.BackendOf(c), pg.IncarnationOf(c)})
 	}
 }
 
@@ -55,7 +55,7 @@ var lingering = statement(`SELECT ` + pg.BackendName + ` FROM pg_stat_activity W
 
 // Lingering returns how many processes of the server may still carry out a push whose answer was lost here. When it is 0,
 // what became of all that broke before the call stands in the tables. They end by themselves within seconds of their next
-// step: their sessions have nobody at the other end. Those of an earlier life of the database ended with it.
+// step: their sessions have nobody at the other end. Those of an earlier incarnation of the database ended with it.
 func (s *Store) Lingering(ctx context.Context) (int, error) {
 	seen := s.strays.seen()
 	if len(seen) == 0 {
@@ -66,7 +66,7 @@ func (s *Store) Lingering(ctx context.Context) (int, error) {
 		names[i] = v.backend
 	}
 	var found []string
-	life, err := s.queryIn(ctx, 0, "look for lost sessions", lingering, []any{names}, func(row pgx.Rows) error {
+	incarnation, err := s.queryIn(ctx, 0, "look for lost sessions", lingering, []any{names}, func(row pgx.Rows) error {
 		var name string
 		err := row.Scan(&name)
 		found = append(found, name)
@@ -77,7 +77,7 @@ func (s *Store) Lingering(ctx context.Context) (int, error) {
 	}
 	var there []stray
 	for _, v := range seen {
-		if v.life == life && slices.Contains(found, v.backend) {
+		if v.incarnation == incarnation && slices.Contains(found, v.backend) {
 			there = append(there, v)
 		}
 	}

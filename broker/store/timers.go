@@ -95,13 +95,13 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall, loc
 		batch.Queue(setLockTimeoutCall.sql, lockTimeout.Milliseconds())
 	}
 	for _, i := range order {
-		if calls[i].resolvedBefore(pg.LifeOf(conn)) {
+		if calls[i].resolvedBefore(pg.IncarnationOf(conn)) {
 			outcomes[i].Err = ErrTimerPartitionChanged
 			continue
 		}
 		sql, args := applyTimersCall, calls[i].args()
 		if calls[i].pushes() {
-			sql, args = pushTimersCall, append(append(args, calls[i].dedupArgs(pg.LifeOf(conn))...), sharedByTenants(ctx))
+			sql, args = pushTimersCall, append(append(args, calls[i].dedupArgs(pg.IncarnationOf(conn))...), sharedByTenants(ctx))
 		}
 		batch.Queue(sql, args...).QueryRow(func(row pgx.Row) error { return calls[i].scan(row, &outcomes[i]) })
 	}
@@ -109,8 +109,8 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall, loc
 }
 
 // resolvedBefore reports whether a partition id predates a restart or failover, after which it may name another partition.
-func (c *TimerCall) resolvedBefore(life Life) bool {
-	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Partition.Life != 0 && w.Partition.Life != life })
+func (c *TimerCall) resolvedBefore(incarnation Incarnation) bool {
+	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Partition.Incarnation != 0 && w.Partition.Incarnation != incarnation })
 }
 
 // delay adds a microsecond per position, so that timers with equal delays fire in request order. A time that has passed
@@ -181,7 +181,7 @@ func (c *TimerCall) args() []any {
 }
 
 // dedupArgs returns the arguments that queen.push_delayed adds.
-func (c *TimerCall) dedupArgs(life Life) []any {
+func (c *TimerCall) dedupArgs(incarnation Incarnation) []any {
 	n := len(c.Writes)
 	hashes, verified, windows := make([][]byte, n), make([]int64, n), make([]int64, n)
 	until, replace := make([]string, n), []int32(nil)
@@ -190,7 +190,7 @@ func (c *TimerCall) dedupArgs(life Life) []any {
 			continue
 		}
 		hash := segment.HashID(string(w.Op.TransactionID))
-		hashes[i], verified[i], windows[i], until[i] = hash[:], w.Verified.in(life), w.Partition.DedupWindow.Microseconds(), string(w.Op.DedupUntil)
+		hashes[i], verified[i], windows[i], until[i] = hash[:], w.Verified.in(incarnation), w.Partition.DedupWindow.Microseconds(), string(w.Op.DedupUntil)
 		if w.Op.Replace {
 			replace = append(replace, int32(i+1))
 		}

@@ -48,13 +48,13 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 		return BundleVerdict{}, err
 	}
 	defer conn.Release()
-	life := pg.LifeOf(conn.Conn())
-	if outdated := indexesWhere(segs, func(s *Segment) bool { return s.Known != 0 && s.Known != life }); outdated != nil {
+	incarnation := pg.IncarnationOf(conn.Conn())
+	if outdated := indexesWhere(segs, func(s *Segment) bool { return s.Known != 0 && s.Known != incarnation }); outdated != nil {
 		return BundleVerdict{RefusedPushes: outdated}, nil
 	}
 	c := newCall()
 	defer c.release()
-	c.transactionSegments(segs, order, life)
+	c.transactionSegments(segs, order, incarnation)
 	c.bools(len(segs), func(i int) bool { return segs[order[i]].Sealed })
 	n, jobs := len(groups), acks.jobs
 	c.uuids(n, func(i int) uuid.UUID { return groups[i].Tenant })
@@ -73,7 +73,7 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 		if i := asInt8(ack[ackColOrdinal]) - 1; base == nil {
 			acks.advance(&jobs[i], ack)
 		} else {
-			pushes[order[i]] = PushVerdict{Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackColLast]), Life: life}
+			pushes[order[i]] = PushVerdict{Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackColLast]), Incarnation: incarnation}
 		}
 	}})
 	if errors.Is(err, errClaimFailed) {

@@ -386,9 +386,9 @@ func TestAWatermarkNarrowsTheProbeOfATransaction(t *testing.T) {
 	l := w.lane("p")
 	w.pushNamed(l, time.Time{}, "old")
 	s := w.segmentOf(l, "old")
-	s.Verified = Watermark{0, 2} // the word of another life of the database
+	s.Verified = Watermark{0, 2} // the word of another incarnation of the database
 	if v := w.transact(Transaction{Pushes: []Segment{s}}); v.Status != TransactionDuplicate {
-		t.Errorf("a watermark of another life was believed: %+v", v)
+		t.Errorf("a watermark of another incarnation was believed: %+v", v)
 	}
 	s.Verified = Watermark{0, 1} // a lie that only shows that the database was not asked
 	if v := w.transact(Transaction{Pushes: []Segment{s}}); v.Status != TransactionCommitted {

@@ -69,7 +69,7 @@ func (x *transact) findHolders(ctx context.Context, conn *pgx.Conn) error {
 			positions, partitions, uids = append(positions, position{i, k}), append(partitions, s.PartitionID), append(uids, optionalUUID(s.PartitionUID))
 			queues, keys = append(queues, b.Queue), append(keys, wire.DelayedPushKey(b.Partition, b.Frames[k].TransactionID))
 			hashes, until = append(hashes, s.Hashes[16*k:][:16]), append(until, string(b.Until[k]))
-			verified, windows = append(verified, s.Verified.in(x.life)), append(windows, s.DedupWindow.Microseconds())
+			verified, windows = append(verified, s.Verified.in(x.incarnation)), append(windows, s.DedupWindow.Microseconds())
 		}
 	}
 	if len(positions) == 0 {
@@ -112,10 +112,10 @@ func (x *transact) pushRemaining(ctx context.Context, conn *pgx.Conn) error {
 	c := newCall()
 	defer c.release()
 	c.bool(false)
-	c.transactionSegments(segs, order, x.life)
+	c.transactionSegments(segs, order, x.incarnation)
 	c.bools(len(order), func(i int) bool { return segs[order[i]].Sealed })
 	c.optionalUUIDs(len(order), func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
-	return runOn(ctx, conn, pushBundle, c, func(row [][]byte) { x.pushes[order[asInt4(row[0])-1]].read(row, x.life) })
+	return runOn(ctx, conn, pushBundle, c, func(row [][]byte) { x.pushes[order[asInt4(row[0])-1]].read(row, x.incarnation) })
 }
 
 // leaveOut encodes the segment, which consists of frames, again without dups.

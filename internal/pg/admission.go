@@ -52,9 +52,9 @@ type Witness struct {
 
 // newestWitness keeps one witness of the current incarnation. A database loses its newest commits first.
 type newestWitness struct {
-	mu   sync.Mutex
-	life Life
-	w    Witness
+	mu          sync.Mutex
+	incarnation Incarnation
+	w           Witness
 }
 
 // NoteWitness reports a segment that conn has committed or read.
@@ -66,7 +66,7 @@ func NoteWitness(conn *pgx.Conn, w Witness) {
 	n := &s.conn.fence.witness
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.life == s.life && w.At.After(n.w.At) {
+	if n.incarnation == s.incarnation && w.At.After(n.w.At) {
 		n.w = w
 	}
 }
@@ -80,8 +80,8 @@ func (n *newestWitness) get() Witness {
 	return n.w
 }
 
-func (n *newestWitness) reset(life Life) {
+func (n *newestWitness) reset(incarnation Incarnation) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.life, n.w = life, Witness{}
+	n.incarnation, n.w = incarnation, Witness{}
 }

@@ -51,12 +51,12 @@ func TestOrdinaryRoles(t *testing.T) {
 		server.Exec("REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn() FROM PUBLIC")
 		var log strings.Builder
 		pool := open(t, pg.Config{DSN: server.DSN() + " user=queen", Log: slog.New(slog.NewTextHandler(&log, nil))})
-		before := lifeOf(t, pool)
+		before := incarnationOf(t, pool)
 		server.Stop()
 		server.Start()
 		pool.Reset()
-		if lifeOf(t, pool) == before || strings.Count(log.String(), "cannot read the database's timeline") != 1 {
-			t.Errorf("want a new life and one warning:\n%s", &log)
+		if incarnationOf(t, pool) == before || strings.Count(log.String(), "cannot read the database's timeline") != 1 {
+			t.Errorf("want a new incarnation and one warning:\n%s", &log)
 		}
 	})
 }

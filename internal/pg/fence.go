@@ -45,7 +45,7 @@ type fence struct {
 	admission sync.Mutex // held while Admit checks a new incarnation
 
 	mu           sync.Mutex // guards below
-	incarnations map[identity]Life
+	incarnations map[identity]Incarnation
 	admitted     map[admitted]bool
 	newest       map[string]uint32 // the highest timeline seen, by system
 	unsaved      bool              // newest has not been saved to the file yet
@@ -61,7 +61,7 @@ type link struct {
 func newFence(c *Config) (*fence, error) {
 	f := &fence{
 		admit: c.Admit, timelines: timelineFile(c.TimelineFile), log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		incarnations: map[identity]Life{}, admitted: map[admitted]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
+		incarnations: map[identity]Incarnation{}, admitted: map[admitted]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
 	}
 	var err error
 	f.newest, err = f.timelines.load()
@@ -142,7 +142,7 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 			return err
 		}
 	}
-	life, err := f.checkTimeline(id)
+	incarnation, err := f.checkTimeline(id)
 	if err != nil {
 		return err
 	}
@@ -154,18 +154,18 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 		f.noteFault(dbfault.ReadOnly)
 		return errReadOnly
 	}
-	if err := f.admitOnce(ctx, c, id, admitted{life, readOnly}); err != nil {
+	if err := f.admitOnce(ctx, c, id, admitted{incarnation, readOnly}); err != nil {
 		return err
 	}
 	if _, err := c.Exec(ctx, f.settings).ReadAll(); err != nil {
 		return fmt.Errorf("set up the session: %w", explainQueued(err))
 	}
-	return f.register(c, &session{life: life, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
+	return f.register(c, &session{incarnation: incarnation, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
 }
 
 // checkTimeline refuses a replaced primary, and otherwise returns the number of its incarnation. A new timeline is saved
 // before anything is written on it.
-func (f *fence) checkTimeline(id identity) (Life, error) {
+func (f *fence) checkTimeline(id identity) (Incarnation, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch newest := f.newest[id.system]; {
@@ -185,12 +185,12 @@ func (f *fence) checkTimeline(id identity) (Life, error) {
 			f.unsaved = false
 		}
 	}
-	life, known := f.incarnations[id]
+	incarnation, known := f.incarnations[id]
 	if !known {
-		life = Life(len(f.incarnations) + 1)
-		f.incarnations[id] = life
+		incarnation = Incarnation(len(f.incarnations) + 1)
+		f.incarnations[id] = incarnation
 	}
-	return life, nil
+	return incarnation, nil
 }
 
 // closeReplacedLocked closes the sessions to the servers that id has replaced.
@@ -214,8 +214,8 @@ func (f *fence) closeReplacedLocked(id identity) {
 // admitted is an incarnation that Admit has accepted. A read-only one is admitted again when it becomes writable, so that Admit
 // can record its epoch.
 type admitted struct {
-	life     Life
-	readOnly bool
+	incarnation Incarnation
+	readOnly    bool
 }
 
 // admitOnce calls Admit for an incarnation that it has not accepted yet.
@@ -235,7 +235,7 @@ func (f *fence) admitOnce(ctx context.Context, c *pgconn.PgConn, id identity, ke
 	if err := f.admitWithinLimit(ctx, c); err != nil {
 		return err
 	}
-	f.witness.reset(key.life)
+	f.witness.reset(key.incarnation)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.admitted[key] = true

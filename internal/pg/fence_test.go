@@ -76,8 +76,8 @@ func TestCommitOnAReplacedPrimaryFails(t *testing.T) {
 	}
 	next.Promote()
 	to.Store(next)
-	if got := lifeOf(t, pool); got != 2 {
-		t.Fatalf("got life %d, want 2", got)
+	if got := incarnationOf(t, pool); got != 2 {
+		t.Fatalf("got incarnation %d, want 2", got)
 	}
 	for rule, err := range map[string]error{"under way": <-done, "answered just now": pg.Confirmed(answered.Conn(), nil)} {
 		if !errors.Is(err, pg.ErrUnconfirmed) || pg.Outcome(err) != wire.OutcomeUnknown || !pg.Unavailable(err) {
@@ -110,8 +110,8 @@ func TestSessionsToAHungPrimaryCloseAfterFailover(t *testing.T) {
 		done <- err
 	}()
 	next.Promote()
-	if got := lifeOf(t, pool); got != 2 {
-		t.Errorf("got life %d, want 2", got)
+	if got := incarnationOf(t, pool); got != 2 {
+		t.Errorf("got incarnation %d, want 2", got)
 	}
 	if err := <-done; pg.Outcome(err) != wire.OutcomeUnknown {
 		t.Errorf("the statement that waited: got %v (%v), want an unknown outcome", err, pg.Outcome(err))
@@ -125,20 +125,20 @@ func TestReplacedPrimaryIsRefusedAfterRestart(t *testing.T) {
 	next := old.Standby()
 	next.Promote()
 	file := filepath.Join(t.TempDir(), "a folder that is yet to be made", "timelines")
-	if got := lifeOf(t, open(t, pg.Config{DSN: next.DSN(), TimelineFile: file, MaxConn: 1})); got != 1 {
-		t.Fatalf("got life %d, want 1", got)
+	if got := incarnationOf(t, open(t, pg.Config{DSN: next.DSN(), TimelineFile: file, MaxConn: 1})); got != 1 {
+		t.Fatalf("got incarnation %d, want 1", got)
 	}
 	again := open(t, pg.Config{DSN: old.DSN(), TimelineFile: file, MaxConn: 1})
 	refused(t, again, "was replaced by one on timeline 2")
 	refused(t, again, "remove "+file)
-	if got := lifeOf(t, open(t, pg.Config{DSN: old.DSN(), MaxConn: 1})); got != 1 {
-		t.Errorf("without the file: got life %d, want 1", got)
+	if got := incarnationOf(t, open(t, pg.Config{DSN: old.DSN(), MaxConn: 1})); got != 1 {
+		t.Errorf("without the file: got incarnation %d, want 1", got)
 	}
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	if got := lifeOf(t, open(t, pg.Config{DSN: old.DSN(), TimelineFile: file, MaxConn: 1})); got != 1 {
-		t.Errorf("with the file removed: got life %d, want 1", got)
+	if got := incarnationOf(t, open(t, pg.Config{DSN: old.DSN(), TimelineFile: file, MaxConn: 1})); got != 1 {
+		t.Errorf("with the file removed: got incarnation %d, want 1", got)
 	}
 }
 
@@ -153,8 +153,8 @@ func TestTimelineFileIsSharedAndValidated(t *testing.T) {
 	}
 	pool := open(t, pg.Config{DSN: server.DSN(), TimelineFile: file, MaxConn: 1})
 	write("1 9\n") // by another process, since the pool was opened
-	if got := lifeOf(t, pool); got != 1 {
-		t.Fatalf("got life %d, want 1", got)
+	if got := incarnationOf(t, pool); got != 1 {
+		t.Fatalf("got incarnation %d, want 1", got)
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -174,8 +174,8 @@ func TestTimelineFileIsSharedAndValidated(t *testing.T) {
 		t.Fatal(err)
 	}
 	pool = open(t, pg.Config{DSN: server.DSN(), TimelineFile: lost, MaxConn: 1, Log: slog.New(slog.NewTextHandler(&log, nil))})
-	if got := lifeOf(t, pool); got != 1 {
-		t.Errorf("with no folder for the file: got life %d, want 1", got)
+	if got := incarnationOf(t, pool); got != 1 {
+		t.Errorf("with no folder for the file: got incarnation %d, want 1", got)
 	}
 	if !strings.Contains(log.String(), "cannot save the database timeline") {
 		t.Errorf("a file that cannot be written is not said: %q", log.String())
@@ -184,8 +184,8 @@ func TestTimelineFileIsSharedAndValidated(t *testing.T) {
 		t.Fatal(err)
 	}
 	pool.Reset() // the next session tries again
-	if got := lifeOf(t, pool); got != 1 {
-		t.Errorf("got life %d, want 1", got)
+	if got := incarnationOf(t, pool); got != 1 {
+		t.Errorf("got incarnation %d, want 1", got)
 	}
 	if _, err := os.Stat(lost); err != nil {
 		t.Errorf("what could not be kept at first is not kept later: %v", err)
@@ -224,13 +224,13 @@ func TestEachIncarnationIsAdmittedOnce(t *testing.T) {
 		c.Release()
 	}
 	if got := asked.Load(); got != 3 {
-		t.Errorf("asked %d times for three sessions of one life, want once more", got-2)
+		t.Errorf("asked %d times for three sessions of one incarnation, want once more", got-2)
 	}
 	server.Stop()
 	server.Start()
 	pool.Reset()
-	if got := lifeOf(t, pool); got != 2 || asked.Load() != 4 {
-		t.Errorf("after a restart: life %d, asked %d times in all, want 2 and 4", got, asked.Load())
+	if got := incarnationOf(t, pool); got != 2 || asked.Load() != 4 {
+		t.Errorf("after a restart: incarnation %d, asked %d times in all, want 2 and 4", got, asked.Load())
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Fingerprint names the incarnation of c's database. Unlike Life, it is the same in every process. It needs a round trip only
+// Fingerprint names the incarnation of c's database. Unlike Incarnation, it is the same in every process. It needs a round trip only
 // while the session is being set up, as in Config.Admit.
 //
 // It omits the system id and the timeline, which some roles cannot read. A server's start time, in microseconds, implies both.

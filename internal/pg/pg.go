@@ -2,7 +2,7 @@
 // classifies database errors.
 //
 // Sessions connect only to primaries, and never to one that a failover has replaced. Each records the database's incarnation
-// (Life). A commit is an error if the standby did not confirm it or its server was replaced meanwhile (Confirmed). A
+// (Incarnation). A commit is an error if the standby did not confirm it or its server was replaced meanwhile (Confirmed). A
 // connection pooler must run in session mode (ErrPooled).
 package pg
 

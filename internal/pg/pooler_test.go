@@ -66,8 +66,8 @@ func settled(t *testing.T, pool *pgxpool.Pool) {
 		lock != "5s" || messages != "warning" {
 		t.Errorf("got lock_timeout %q, client_min_messages %q, %v", lock, messages, err)
 	}
-	if got := lifeOf(t, pool); got != 1 {
-		t.Errorf("got life %d, want 1", got)
+	if got := incarnationOf(t, pool); got != 1 {
+		t.Errorf("got incarnation %d, want 1", got)
 	}
 }
 

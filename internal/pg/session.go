@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Life identifies an incarnation of the database, which a restart, failover or restore ends. A pool numbers them from 1 in
+// Incarnation identifies one run of the database, which a restart, failover or restore ends. A pool numbers them from 1 in
 // the order that it sees them; 0 is unknown and matches nothing. A new incarnation may lack commits of the previous one, so
 // cached data is valid only in the incarnation that it came from.
 //
@@ -20,7 +20,7 @@ import (
 // recovery are refused. So the incarnation is read once per session, and stored with whatever is cached from that session.
 // Comparing the two numbers before a statement is cheaper than a check in SQL, and unlike a polling loop it cannot notice a
 // failover too late.
-type Life uint64
+type Incarnation uint64
 
 // identity distinguishes incarnations. The timeline alone would not: a volume restored from a snapshot keeps the old one,
 // and two standbys that were promoted separately have the same.
@@ -40,7 +40,7 @@ const whichTimeline = `SELECT system_identifier, left(pg_walfile_name(pg_current
 
 // session is our state for a connection. Only the connection's user may access it, except for replaced.
 type session struct {
-	life        Life
+	incarnation Incarnation
 	id          identity
 	unconfirmed bool         // a commit was not confirmed by the standby: see Confirmed
 	replaced    atomic.Bool  // a later primary has been seen
@@ -59,10 +59,10 @@ func sessionOf(c *pgconn.PgConn) *session {
 	return s
 }
 
-// LifeOf returns the database incarnation of conn's session; 0 for a connection that Parse did not configure.
-func LifeOf(conn *pgx.Conn) Life {
+// IncarnationOf returns the database incarnation of conn's session; 0 for a connection that Parse did not configure.
+func IncarnationOf(conn *pgx.Conn) Incarnation {
 	if s := sessionOf(conn.PgConn()); s != nil {
-		return s.life
+		return s.incarnation
 	}
 	return 0
 }

@@ -18,14 +18,14 @@ import (
 )
 
 // lifeOf returns the incarnation of the pool's next session.
-func lifeOf(t *testing.T, pool *pgxpool.Pool) pg.Life {
+func incarnationOf(t *testing.T, pool *pgxpool.Pool) pg.Incarnation {
 	t.Helper()
 	conn, err := pool.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Release()
-	return pg.LifeOf(conn.Conn())
+	return pg.IncarnationOf(conn.Conn())
 }
 
 func refused(t *testing.T, pool *pgxpool.Pool, want string) {
@@ -45,8 +45,8 @@ func TestFailoverStartsAnIncarnationAndFencesTheOldPrimary(t *testing.T) {
 	onlyNext := open(t, pg.Config{DSN: next.DSN(), MaxConn: 1})
 
 	refused(t, onlyNext, "is a standby")
-	if got := lifeOf(t, pool); got != 1 {
-		t.Fatalf("the first life: got %d, want 1", got)
+	if got := incarnationOf(t, pool); got != 1 {
+		t.Fatalf("the first incarnation: got %d, want 1", got)
 	}
 	// One session of the old incarnation stays open in the pool.
 	conn, err := pool.Acquire(t.Context())
@@ -54,11 +54,11 @@ func TestFailoverStartsAnIncarnationAndFencesTheOldPrimary(t *testing.T) {
 		t.Fatal(err)
 	}
 	next.Promote()
-	if got := lifeOf(t, onlyNext); got != 1 {
+	if got := incarnationOf(t, onlyNext); got != 1 {
 		t.Errorf("the promoted server, to who knows no other: got %d, want 1", got)
 	}
 	old.Stop()
-	if got := lifeOf(t, pool); got != 2 {
+	if got := incarnationOf(t, pool); got != 2 {
 		t.Errorf("after the promotion: got %d, want 2", got)
 	}
 	conn.Release()
@@ -66,8 +66,8 @@ func TestFailoverStartsAnIncarnationAndFencesTheOldPrimary(t *testing.T) {
 	old.Start()
 	pool.Reset()
 	for range 3 {
-		if got := lifeOf(t, pool); got != 2 {
-			t.Errorf("with the old primary back: got life %d, want 2", got)
+		if got := incarnationOf(t, pool); got != 2 {
+			t.Errorf("with the old primary back: got incarnation %d, want 2", got)
 		}
 	}
 	next.Stop()
@@ -101,13 +101,13 @@ func TestASessionOfAReplacedPrimaryLeavesThePool(t *testing.T) {
 	}
 	next.Promote()
 	pc.ConnConfig.RuntimeParams["application_name"] = "next"
-	if got := lifeOf(t, pool); got != 2 {
-		t.Fatalf("got life %d, want 2", got)
+	if got := incarnationOf(t, pool); got != 2 {
+		t.Fatalf("got incarnation %d, want 2", got)
 	}
 	stays.Release() // the old primary still runs and would take writes
 	for range 4 {
-		if got := lifeOf(t, pool); got != 2 {
-			t.Errorf("a session with the old primary was given out: life %d", got)
+		if got := incarnationOf(t, pool); got != 2 {
+			t.Errorf("a session with the old primary was given out: incarnation %d", got)
 		}
 	}
 }
@@ -116,13 +116,13 @@ func TestRestartStartsAnIncarnationOnTheSameTimeline(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	pool := open(t, pg.Config{DSN: server.DSN(), MaxConn: 1})
-	if got := []pg.Life{lifeOf(t, pool), lifeOf(t, pool)}; got[0] != 1 || got[1] != 1 {
-		t.Errorf("got %v, want life 1 twice", got)
+	if got := []pg.Incarnation{incarnationOf(t, pool), incarnationOf(t, pool)}; got[0] != 1 || got[1] != 1 {
+		t.Errorf("got %v, want incarnation 1 twice", got)
 	}
 	server.Stop()
 	server.Start()
 	pool.Reset()
-	if got := lifeOf(t, pool); got != 2 {
+	if got := incarnationOf(t, pool); got != 2 {
 		t.Errorf("after a restart: got %d, want 2", got)
 	}
 }

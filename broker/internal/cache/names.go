@@ -45,11 +45,11 @@ type queueEntry struct {
 
 // partitionEntry is what a store.Partition does not share with the others of its queue.
 type partitionEntry struct {
-	id      int64
-	uid     uuid.UUID
-	life    store.Life
-	loaded  time.Time
-	version int64 // Names.Version when the partition was read
+	id          int64
+	uid         uuid.UUID
+	incarnation store.Incarnation
+	loaded      time.Time
+	version     int64 // Names.Version when the partition was read
 }
 
 // queueOptions are the queue settings that a partition lookup returns.
@@ -228,7 +228,7 @@ func (n *Names) Target(tenant uuid.UUID, queue, name string) (store.Partition, b
 
 func (q *queueEntry) partition(tenant uuid.UUID, queue, name string, p *partitionEntry) store.Partition {
 	return store.Partition{
-		ID: p.id, UID: p.uid, Life: p.life, Tenant: tenant, Queue: queue, Name: name,
+		ID: p.id, UID: p.uid, Incarnation: p.incarnation, Tenant: tenant, Queue: queue, Name: name,
 		QueueID: q.latest.id, DedupWindow: q.latest.dedupWindow, Encrypted: q.latest.encrypted,
 	}
 }
@@ -250,7 +250,7 @@ func (n *Names) Put(version int64, ps []store.Partition) {
 			n.dropPartitionsLocked(known) // the queue was recreated
 		}
 		known.latest = queueOptions{p.QueueID, p.DedupWindow, p.Encrypted, now, version}
-		if known.partitions.Put(p.Name, partitionEntry{p.ID, p.UID, p.Life, now, version}) {
+		if known.partitions.Put(p.Name, partitionEntry{p.ID, p.UID, p.Incarnation, now, version}) {
 			n.partitions++
 		}
 	}

@@ -26,7 +26,7 @@ const segmentIdleAfter = 10 * time.Second
 // SegmentKey is the position of a segment.
 type SegmentKey struct {
 	Tenant          uuid.UUID
-	Life            store.Life
+	Incarnation     store.Incarnation
 	Partition, Base int64
 }
 
@@ -73,7 +73,7 @@ func (c *Segments) Sweep(before time.Time) {
 
 // Open returns a reader of a stored segment. Two callers may open the same one at once; the later stays.
 func (c *Segments) Open(tenant uuid.UUID, partition int64, s *store.StoredSegment) (*segment.Reader, error) {
-	k := SegmentKey{Tenant: tenant, Life: s.Life, Partition: partition, Base: s.Base}
+	k := SegmentKey{Tenant: tenant, Incarnation: s.Incarnation, Partition: partition, Base: s.Base}
 	if cached := c.Get(k); cached.Is(s) {
 		return cached.Reader, nil
 	}
@@ -82,7 +82,7 @@ func (c *Segments) Open(tenant uuid.UUID, partition int64, s *store.StoredSegmen
 		return nil, err
 	}
 	size := readerBytes(r)
-	if size > c.limit/8 || s.Life == 0 {
+	if size > c.limit/8 || s.Incarnation == 0 {
 		return r, nil // too large to cache, or from an unknown incarnation
 	}
 	c.mu.Lock()

@@ -11,15 +11,15 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// stored is a segment of one message at offset 0, as it was in that life of the database.
-func stored(life store.Life, payload string) *store.StoredSegment {
+// stored is a segment of one message at offset 0, as it was in that incarnation of the database.
+func stored(incarnation store.Incarnation, payload string) *store.StoredSegment {
 	var b segment.Builder
 	b.Reset()
 	b.Add(&segment.Frame{TransactionID: "t", Payload: []byte(payload)})
-	return &store.StoredSegment{Blob: b.Append(nil), Life: life}
+	return &store.StoredSegment{Blob: b.Append(nil), Incarnation: incarnation}
 }
 
-func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
+func TestASegmentOfAnotherIncarnationIsNotTakenForTheCachedOne(t *testing.T) {
 	t.Parallel()
 	c := NewSegments(1 << 20)
 	payload := func(s *store.StoredSegment) string {
@@ -30,25 +30,25 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 		return string(r.Frame(0).Payload)
 	}
 	for i, want := range []string{"old", "old", "new", "new", "old"} {
-		life := store.Life(1)
+		incarnation := store.Incarnation(1)
 		if want == "new" {
-			life = 2
+			incarnation = 2
 		}
-		if got := payload(stored(life, want)); got != want {
+		if got := payload(stored(incarnation, want)); got != want {
 			t.Errorf("%d: got %s, want %s", i, got, want)
 		}
 	}
-	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader == nil || c.segments.Size() <= 0 {
+	if c.Get(SegmentKey{Incarnation: 2, Partition: 7, Base: 0}).Reader == nil || c.segments.Size() <= 0 {
 		t.Error("the newer one is not kept")
 	}
-	if c.Get(SegmentKey{Life: 3, Partition: 7, Base: 0}).Reader != nil {
-		t.Error("a segment of an earlier life is found in a later one")
+	if c.Get(SegmentKey{Incarnation: 3, Partition: 7, Base: 0}).Reader != nil {
+		t.Error("a segment of an earlier incarnation is found in a later one")
 	}
-	if payload(stored(0, "unknown")); c.Get(SegmentKey{Life: 0, Partition: 7, Base: 0}).Reader != nil {
-		t.Error("a segment of no life is kept")
+	if payload(stored(0, "unknown")); c.Get(SegmentKey{Incarnation: 0, Partition: 7, Base: 0}).Reader != nil {
+		t.Error("a segment of no incarnation is kept")
 	}
 	c.Clear()
-	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader != nil || c.segments.Size() != 0 || c.segments.Len() != 0 {
+	if c.Get(SegmentKey{Incarnation: 2, Partition: 7, Base: 0}).Reader != nil || c.segments.Size() != 0 || c.segments.Len() != 0 {
 		t.Error("something is left after a clear")
 	}
 }
@@ -67,15 +67,15 @@ func TestSegmentsThatNobodyReadsAreForgotten(t *testing.T) {
 		c := NewSegments(1 << 20)
 		blob := segment.Encode(nil, []segment.Frame{{TransactionID: "a", Payload: []byte("1")}})
 		for base := range int64(2) {
-			if _, err := c.Open(uuid.Nil, 1, &store.StoredSegment{Base: base, Blob: blob, Life: 1}); err != nil {
+			if _, err := c.Open(uuid.Nil, 1, &store.StoredSegment{Base: base, Blob: blob, Incarnation: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(time.Minute)
-		c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0})
+		c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0})
 		c.Sweep(time.Now().Add(-time.Second))
-		if c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}).Reader == nil || c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}).Reader != nil {
-			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}).Reader != nil, c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}).Reader != nil)
+		if c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0}).Reader == nil || c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 1}).Reader != nil {
+			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0}).Reader != nil, c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 1}).Reader != nil)
 		}
 		c.Sweep(time.Now().Add(time.Second))
 		if c.segments.Len() != 0 || c.segments.Size() != 0 {
@@ -93,7 +93,7 @@ func TestSegmentsOfABusyTenantEvictOnlyItsOwn(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if c.Get(SegmentKey{Tenant: quiet, Life: 1}).Reader == nil || c.Get(SegmentKey{Life: 1, Partition: 1}).Reader != nil {
+		if c.Get(SegmentKey{Tenant: quiet, Incarnation: 1}).Reader == nil || c.Get(SegmentKey{Incarnation: 1, Partition: 1}).Reader != nil {
 			t.Error("want the quiet tenant's segment, and not the busy tenant's first")
 		}
 	})

@@ -103,12 +103,12 @@ var All = append([]Mutant{
 		test("./internal/pg", "TestFailoverStartsAnIncarnationAndFencesTheOldPrimary"),
 	},
 	{
-		"what was learned of one life of the database is believed in the next", // four checks prevent that
+		"what was learned of one incarnation of the database is believed in the next", // four checks prevent that
 		[]Edit{
 			{"broker/feed.go", "	b.committer.ForgetAll()\n	b.segments.Clear()\n	b.leases.Clear()\n	b.names.Clear()\n", ""},
-			{"broker/store/push.go", "segs[i].Known == 0 || segs[i].Known == life", "true"},
-			{"broker/store/push.go", "segs[order[i]].Verified.in(life)", "segs[order[i]].Verified.Offset"},
-			{"broker/groupcommit/flush.go", "case v.LastOffset < e.verified || v.Life != e.life:", "case v.LastOffset < e.verified:"},
+			{"broker/store/push.go", "segs[i].Known == 0 || segs[i].Known == incarnation", "true"},
+			{"broker/store/push.go", "segs[order[i]].Verified.in(incarnation)", "segs[order[i]].Verified.Offset"},
+			{"broker/groupcommit/flush.go", "case v.LastOffset < e.verified || v.Incarnation != e.incarnation:", "case v.LastOffset < e.verified:"},
 		},
 		test("./broker", "TestCachesAreIgnoredAfterFailover"),
 	},

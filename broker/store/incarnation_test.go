@@ -20,16 +20,16 @@ func TestAPartitionOfAnotherQueueIsMissing(t *testing.T) {
 	theirs := w.laneOf(w.newQueue(other, "secret"), "a")
 	w.push(mine, 1)
 	w.push(theirs, 1)
-	life := w.life()
+	incarnation := w.incarnation()
 	for rule, tc := range map[string]struct {
 		of   Origin
 		want ClaimStatus
 	}{
-		"of the queue":              {Origin{w.id, life}, ClaimTook},
-		"the queue of another life": {Origin{w.id, life + 1}, ClaimStale},
-		"another queue's number":    {Origin{w.id + 1000, life}, ClaimMissing},
-		"no queue":                  {Origin{Queue: -1}, ClaimMissing},
-		"nobody says":               {Origin{}, ClaimTook},
+		"of the queue":                     {Origin{w.id, incarnation}, ClaimTook},
+		"the queue of another incarnation": {Origin{w.id, incarnation + 1}, ClaimStale},
+		"another queue's number":           {Origin{w.id + 1000, incarnation}, ClaimMissing},
+		"no queue":                         {Origin{Queue: -1}, ClaimMissing},
+		"nobody says":                      {Origin{}, ClaimTook},
 	} {
 		for _, how := range []struct {
 			name string
@@ -50,7 +50,7 @@ func TestAPartitionOfAnotherQueueIsMissing(t *testing.T) {
 	}
 	for _, most := range []int{0, 1} {
 		c := w.claim("thief", theirs)
-		c.Of, c.MaxPartitions = Origin{w.id, life}, most
+		c.Of, c.MaxPartitions = Origin{w.id, incarnation}, most
 		if got := w.pop(c)[0]; got.Status != ClaimMissing || len(got.Segments) > 0 {
 			t.Errorf("another tenant's partition: got %+v", got)
 		}
@@ -62,29 +62,29 @@ func TestAPartitionOfAnotherQueueIsMissing(t *testing.T) {
 	}
 }
 
-// life is that of the world's database.
-func (w *world) life() Life {
+// incarnation is that of the world's database.
+func (w *world) incarnation() Incarnation {
 	w.t.Helper()
 	conn, err := w.pool.Acquire(w.ctx)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer conn.Release()
-	return pg.LifeOf(conn.Conn())
+	return pg.IncarnationOf(conn.Conn())
 }
 
-// Whatever was looked up in another life is not asked for in this one: the number may be another's.
-func TestIdsOfAnotherLifeAreNotUsed(t *testing.T) {
+// Whatever was looked up in another incarnation is not asked for in this one: the number may be another's.
+func TestIdsOfAnotherIncarnationAreNotUsed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	l := w.lane("a")
 	w.push(l, 1)
-	life := w.life()
+	incarnation := w.incarnation()
 	frames := []segment.Frame{{TransactionID: "new", Payload: []byte("1")}}
-	seg := Segment{PartitionID: l.id, Known: life + 1, Tenant: w.tenant, Count: 1, RawBytes: 1, Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames)}
+	seg := Segment{PartitionID: l.id, Known: incarnation + 1, Tenant: w.tenant, Count: 1, RawBytes: 1, Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames)}
 	other := w.lane("b")
 	fine := seg
-	fine.PartitionID, fine.Known = other.id, life
+	fine.PartitionID, fine.Known = other.id, incarnation
 	vs, err := w.store.PushBundle(w.ctx, []Segment{seg, fine})
 	if err != nil || vs[0].Status != PushMissing || vs[1].Status != PushStored {
 		t.Errorf("a push: got %+v, %v", vs, err)
@@ -97,13 +97,13 @@ func TestIdsOfAnotherLifeAreNotUsed(t *testing.T) {
 		t.Errorf("a transaction: got %+v, %v", tv, err)
 	}
 	for rule, err := range map[string]error{
-		"bytes by key":     second(w.store.Blobs(w.ctx, w.tenant, life+1, []SegmentKey{{l.id, 0}})),
-		"bytes by address": second(w.store.Segments(w.ctx, w.tenant, life+1, []SegmentAddress{{l.id, 0}})),
-		"a message":        second(w.store.Message(w.ctx, &BrowseLane{ID: l.id, Life: life + 1}, txn(0))),
-		"partitions":       second(allPartitions(w.ctx, w.store, &Queue{ID: w.id, Life: life + 1})),
-		"activity":         w.store.EachPartitionActivity(w.ctx, &Queue{ID: w.id, Life: life + 1}, nil),
-		"depth":            second(depthOf(w.ctx, w.store, &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue, Life: life + 1}, "g")),
-		"letters":          second(w.store.MoveLetters(w.ctx, &Move{Tenant: w.tenant, Letters: []uuid.UUID{uuid.New()}, Partition: Partition{ID: l.id, Life: life + 1}})),
+		"bytes by key":     second(w.store.Blobs(w.ctx, w.tenant, incarnation+1, []SegmentKey{{l.id, 0}})),
+		"bytes by address": second(w.store.Segments(w.ctx, w.tenant, incarnation+1, []SegmentAddress{{l.id, 0}})),
+		"a message":        second(w.store.Message(w.ctx, &BrowseLane{ID: l.id, Incarnation: incarnation + 1}, txn(0))),
+		"partitions":       second(allPartitions(w.ctx, w.store, &Queue{ID: w.id, Incarnation: incarnation + 1})),
+		"activity":         w.store.EachPartitionActivity(w.ctx, &Queue{ID: w.id, Incarnation: incarnation + 1}, nil),
+		"depth":            second(depthOf(w.ctx, w.store, &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue, Incarnation: incarnation + 1}, "g")),
+		"letters":          second(w.store.MoveLetters(w.ctx, &Move{Tenant: w.tenant, Letters: []uuid.UUID{uuid.New()}, Partition: Partition{ID: l.id, Incarnation: incarnation + 1}})),
 	} {
 		if e := wire.AsError(err); err == nil || e.Code != wire.DatabaseUnavailable || e.Outcome != wire.OutcomeNone {
 			t.Errorf("%s: got %v, want %s and no outcome", rule, err, wire.DatabaseUnavailable)
@@ -114,17 +114,17 @@ func TestIdsOfAnotherLifeAreNotUsed(t *testing.T) {
 	if last != 0 {
 		t.Errorf("the partition goes on to %d", last)
 	}
-	for rule, got := range map[string]Life{
-		"a partition": one(w.store.Lookup(w.ctx, w.tenant, []Pair{{w.queue, "a"}}))(t)[0].Life,
-		"a queue":     one(w.store.LookupQueue(w.ctx, w.tenant, w.queue))(t).Life,
-		"a lane":      one(w.store.Lane(w.ctx, w.tenant, l.uid))(t).Life,
-		"lanes":       one(w.store.BrowseLanes(w.ctx, w.tenant, BrowseFilter{Queue: w.queue, Before: w.now()}, 10))(t)[0].Life,
-		"a segment":   one(w.store.Blobs(w.ctx, w.tenant, life, []SegmentKey{{l.id, 0}}))(t)[0].Life,
-		"segments":    one(w.store.Segments(w.ctx, w.tenant, life, []SegmentAddress{{l.id, 0}}))(t)[0].Life,
-		"a range":     one(w.store.FetchRanges(w.ctx, w.tenant, []wire.FetchEntry{{Queue: w.queue, Partition: "a", MaxBytes: 1}}, 1, 1))(t)[0].Life,
+	for rule, got := range map[string]Incarnation{
+		"a partition": one(w.store.Lookup(w.ctx, w.tenant, []Pair{{w.queue, "a"}}))(t)[0].Incarnation,
+		"a queue":     one(w.store.LookupQueue(w.ctx, w.tenant, w.queue))(t).Incarnation,
+		"a lane":      one(w.store.Lane(w.ctx, w.tenant, l.uid))(t).Incarnation,
+		"lanes":       one(w.store.BrowseLanes(w.ctx, w.tenant, BrowseFilter{Queue: w.queue, Before: w.now()}, 10))(t)[0].Incarnation,
+		"a segment":   one(w.store.Blobs(w.ctx, w.tenant, incarnation, []SegmentKey{{l.id, 0}}))(t)[0].Incarnation,
+		"segments":    one(w.store.Segments(w.ctx, w.tenant, incarnation, []SegmentAddress{{l.id, 0}}))(t)[0].Incarnation,
+		"a range":     one(w.store.FetchRanges(w.ctx, w.tenant, []wire.FetchEntry{{Queue: w.queue, Partition: "a", MaxBytes: 1}}, 1, 1))(t)[0].Incarnation,
 	} {
-		if got != life {
-			t.Errorf("%s: got life %d, want %d", rule, got, life)
+		if got != incarnation {
+			t.Errorf("%s: got incarnation %d, want %d", rule, got, incarnation)
 		}
 	}
 }
