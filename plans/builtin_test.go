@@ -23,7 +23,7 @@ func TestManualListsTheBuiltInPlans(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := planTable(slices.Collect(maps.Values(setup(t, time.Hour).book.Snapshot().plans)))
+	want := planTable(slices.Collect(maps.Values(setup(t, time.Hour).cache.Snapshot().plans)))
 	before, rest, _ := strings.Cut(string(page), begin)
 	switch got, after, found := strings.Cut(rest, end); {
 	case !found:

@@ -44,11 +44,11 @@ func TestTheDatabaseAcceptsEveryDefinition(t *testing.T) {
 	}
 	delete(modes, "")
 	f.exec("SELECT queengate.set_plan('free', $1, p_modes => $2)", limits, modes)
-	book := NewBook(slog.New(slog.DiscardHandler), f.pool, time.Hour)
-	if err := book.Load(t.Context()); err != nil {
+	cache := NewCache(slog.New(slog.DiscardHandler), f.pool, time.Hour)
+	if err := cache.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	got := book.Snapshot().Plan("free").Limits
+	got := cache.Snapshot().Plan("free").Limits
 	if diff := cmp.Diff(limits, got.ByName()); diff != "" || len(got.Modes) != len(modes) {
 		t.Errorf("modes %v, limits: %s", got.Modes, diff)
 	}

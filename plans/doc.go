@@ -1,5 +1,5 @@
 // Package plans is the gateway's cache of the control database: plans, overrides, effective limits, keys, roles and
-// lifecycle states. Book is the cache, and publishes its contents as an immutable Snapshot. Applications should not use this
+// lifecycle states. Cache keeps them in memory, and publishes them as an immutable Snapshot. Applications should not use this
 // package; they manage plans with client/control.
 //
 // A Plan is a row of the plan catalogue, Overrides are one cluster's differences from it, and Limits are the result.

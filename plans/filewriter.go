@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
-// File configures the snapshot file, from which a Book starts while the control database is unavailable.
+// File configures the snapshot file, from which a Cache starts while the control database is unavailable.
 type File struct {
 	// Path is the file's path. Its folder must exist and belong to this process.
 	Path string
@@ -112,7 +112,7 @@ func (w *fileWriter) remove() {
 }
 
 // runFileWriter writes the file after changes, periodically while the database is available, and once more when ctx ends.
-func (b *Book) runFileWriter(ctx context.Context) {
+func (b *Cache) runFileWriter(ctx context.Context) {
 	w := b.file
 	if err := datadir.RemoveDrafts(w.Path); err != nil {
 		b.log.Warn("cannot remove temporary last-known-good files", "err", err)
@@ -166,7 +166,7 @@ func (w *fileWriter) pause(ctx context.Context, least, most time.Duration) {
 }
 
 // store writes the cache to the file, unless the file is current.
-func (b *Book) store() error {
+func (b *Cache) store() error {
 	w := b.file
 	b.mu.Lock()
 	if b.rows == nil || b.Snapshot() == nil {

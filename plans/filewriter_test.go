@@ -83,8 +83,8 @@ func testFile(t *testing.T) File {
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// running runs the book until the test ends or stop is called.
-func running(t *testing.T, b *Book) (stop func()) {
+// running runs the cache until the test ends or stop is called.
+func running(t *testing.T, b *Cache) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
@@ -112,9 +112,9 @@ func (f *fixture) furnish() {
 }
 
 // written runs a cache on the fixture's database until it has written the file.
-func (f *fixture) written(file File, more ...func(*pgxpool.Config)) *Book {
+func (f *fixture) written(file File, more ...func(*pgxpool.Config)) *Cache {
 	f.t.Helper()
-	b := NewBook(quiet, f.over(&line{}, more...), time.Hour, WithFile(file))
+	b := NewCache(quiet, f.over(&line{}, more...), time.Hour, WithFile(file))
 	if err := b.Load(f.t.Context()); err != nil {
 		f.t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func TestCacheStartsFromItsFileDuringAnOutage(t *testing.T) {
 			file := testFile(t)
 			before := f.written(file, change)
 
-			after := NewBook(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
+			after := NewCache(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
 			if err := after.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -168,7 +168,7 @@ func TestHungDatabaseDoesNotBlockStartup(t *testing.T) {
 	f := setup(t, time.Hour)
 	file := testFile(t)
 	f.written(file)
-	b := NewBook(quiet, f.over(&line{}, func(c *pgxpool.Config) {
+	b := NewCache(quiet, f.over(&line{}, func(c *pgxpool.Config) {
 		c.ConnConfig.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }
 		c.ConnConfig.ConnectTimeout = 0
 	}), time.Hour, WithFile(file))
@@ -184,7 +184,7 @@ func TestConfigurationErrorFailsStartup(t *testing.T) {
 	f := setup(t, time.Hour)
 	file := testFile(t)
 	f.written(file)
-	b := NewBook(quiet, f.over(&line{}, func(c *pgxpool.Config) { c.ConnConfig.Database = "nope" }), time.Hour, WithFile(file))
+	b := NewCache(quiet, f.over(&line{}, func(c *pgxpool.Config) { c.ConnConfig.Database = "nope" }), time.Hour, WithFile(file))
 	if err := b.Load(t.Context()); err == nil || b.Snapshot() != nil {
 		t.Errorf("got %v, want an error", err)
 	}
@@ -250,7 +250,7 @@ func TestRevocationDeletesTheFileBeforeItIsPublished(t *testing.T) {
 			if err := b.store(); err != nil {
 				t.Fatal(err)
 			}
-			after := NewBook(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
+			after := NewCache(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
 			if err := after.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -265,7 +265,7 @@ func TestCacheIsRefreshedAfterAnOutage(t *testing.T) {
 	f := setup(t, time.Hour)
 	file, wire := testFile(t), &line{cut: true}
 	f.written(file)
-	b := NewBook(quiet, f.over(wire), 10*time.Millisecond, WithFile(file))
+	b := NewCache(quiet, f.over(wire), 10*time.Millisecond, WithFile(file))
 	if err := b.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -281,7 +281,7 @@ func TestCacheIsRefreshedAfterAnOutage(t *testing.T) {
 	}
 	wire.set(true) // unavailable again
 	stop()
-	after := NewBook(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
+	after := NewCache(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
 	if err := after.Load(t.Context()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		t.Fatal(err) // none is fine: the process ended before it was written
 	}
@@ -300,7 +300,7 @@ func TestCacheExpiresDuringALongOutage(t *testing.T) {
 			file, wire := testFile(t), &line{}
 			f.written(file)
 			wire.cut = fromFile
-			b := NewBook(quiet, f.over(wire), 10*time.Millisecond, WithFile(file))
+			b := NewCache(quiet, f.over(wire), 10*time.Millisecond, WithFile(file))
 			if err := b.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -332,7 +332,7 @@ func TestUnchangedFileIsRenewed(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)
-	b := NewBook(quiet, f.over(&line{}), 10*time.Millisecond, WithFile(file), WithMaxAge(time.Minute))
+	b := NewCache(quiet, f.over(&line{}), 10*time.Millisecond, WithFile(file), WithMaxAge(time.Minute))
 	if err := b.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -349,14 +349,14 @@ func TestAFileThatCannotBeWrittenIsCounted(t *testing.T) {
 	f := setup(t, time.Hour)
 	file := testFile(t)
 	file.Path = filepath.Join(file.Path, "no folder", "control.book")
-	b := NewBook(quiet, f.over(&line{}), time.Hour, WithFile(file))
+	b := NewCache(quiet, f.over(&line{}), time.Hour, WithFile(file))
 	if err := b.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	running(t, b)
 	testkit.Eventually(t, time.Minute, "a failure", func() bool { return b.file.failed.Load() > 0 })
 	if b.Snapshot().ClusterBySlug("acme-main") == nil {
-		t.Error("the book is not in force")
+		t.Error("the cache is not in force")
 	}
 	quota, pace := 0, time.Tick(50*time.Millisecond)
 	load := steady.Start(t, func() error { // every change outdates the file
@@ -424,7 +424,7 @@ func TestEachStatementIsReadOnce(t *testing.T) {
 func TestALargeFileIsRewrittenLessOftenUnlessItWasDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := &Book{log: quiet, maxAge: DefaultMaxAge, file: newFileWriter(quiet, testFile(t)), rows: &catalogue{}, raw: rawRows{sqlKeys: {}}}
+		b := &Cache{log: quiet, maxAge: DefaultMaxAge, file: newFileWriter(quiet, testFile(t)), rows: &catalogue{}, raw: rawRows{sqlKeys: {}}}
 		setKey := func(id int, row []byte) {
 			b.mu.Lock()
 			defer b.mu.Unlock()

@@ -43,23 +43,23 @@ func TestUnchangedIssuerKeepsItsPointer(t *testing.T) {
 	one := func(s *Snapshot) *Issuer { return s.Issuer(f.tenant, "https://one.example") }
 	two := func(s *Snapshot) *Issuer { return s.Issuer(f.tenant, "https://two.example") }
 	f.await("the issuers", func(s *Snapshot) bool { return one(s) != nil && two(s) != nil })
-	before := f.book.Snapshot()
+	before := f.cache.Snapshot()
 	f.exec("SELECT queengate.set_issuer($1, 'one', 'https://one.example', 'b', $2)", f.tenant, rules)
 	f.await("the edit", func(s *Snapshot) bool { return one(s).Audience == "b" })
-	edited := f.book.Snapshot()
+	edited := f.cache.Snapshot()
 	if one(edited) == one(before) || two(edited) != two(before) {
 		t.Error("an edit did not change its issuer and that alone")
 	}
 	seq := scan[int64](f, "INSERT INTO queengate.inval_log (kind, id) VALUES ('all', '') RETURNING seq")
 	f.await("a load of everything", func(s *Snapshot) bool { return s.Seq() >= seq })
-	if all := f.book.Snapshot(); one(all) != one(edited) || two(all) != two(edited) {
+	if all := f.cache.Snapshot(); one(all) != one(edited) || two(all) != two(edited) {
 		t.Error("a load of everything made new values of the same issuers")
 	}
 }
 
 func TestPollAppliesARevocationWithinASecond(t *testing.T) {
 	t.Parallel()
-	if b := NewBook(nil, nil, 0); b.poll > time.Second/2 {
+	if b := NewCache(nil, nil, 0); b.poll > time.Second/2 {
 		t.Errorf("the poll's interval is %v", b.poll)
 	}
 }

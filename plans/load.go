@@ -21,7 +21,7 @@ const loadAttempts = 3
 //
 // A configuration error, such as a wrong password, fails Load even with a valid file. The error also says why the file was
 // unusable. Load may be called again after an error.
-func (b *Book) Load(ctx context.Context) error {
+func (b *Cache) Load(ctx context.Context) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.file == nil || b.Snapshot() != nil {
@@ -52,7 +52,7 @@ func (b *Book) Load(ctx context.Context) error {
 }
 
 // loadDatabase retries a slow first session, a broken one, and a table that a migration has locked. mu is held.
-func (b *Book) loadDatabase(ctx context.Context) (err error) {
+func (b *Cache) loadDatabase(ctx context.Context) (err error) {
 	for range loadAttempts {
 		if err = b.reload(ctx); err == nil {
 			_ = b.refresh(ctx) // applies revocations made during a long load; Run retries and reports a failure
@@ -70,7 +70,7 @@ func (b *Book) loadDatabase(ctx context.Context) (err error) {
 var errIncomplete = errors.New("cannot finish loading plans and keys")
 
 // reload reads everything. Its duration grows with the installation, so only the wait for each row is limited. mu is held.
-func (b *Book) reload(ctx context.Context) error {
+func (b *Cache) reload(ctx context.Context) error {
 	began := time.Now()
 	reading, cancel := context.WithCancel(ctx)
 	defer cancel()

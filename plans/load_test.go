@@ -35,7 +35,7 @@ func TestStartWaitsForASlowFirstSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer pool.Close()
-	b := NewBook(slog.New(slog.NewTextHandler(t.Output(), nil)), pool, time.Hour, WithFile(f.outdatedFile()))
+	b := NewCache(slog.New(slog.NewTextHandler(t.Output(), nil)), pool, time.Hour, WithFile(f.outdatedFile()))
 	if err := b.Load(t.Context()); err != nil || b.Snapshot().KeyByID(f.key) != nil {
 		t.Errorf("want a start without the revoked key; the error is %v", err)
 	}
@@ -56,7 +56,7 @@ func TestInterruptedLoadUsesTheFileOnlyInAnOutage(t *testing.T) {
 			t.Parallel()
 			f, network := setup(t, time.Hour), &line{}
 			pool := f.over(network, func(c *pgxpool.Config) { c.ConnConfig.RuntimeParams["application_name"] = "restarted" })
-			b := NewBook(quiet, pool, time.Hour, WithFile(f.outdatedFile()))
+			b := NewCache(quiet, pool, time.Hour, WithFile(f.outdatedFile()))
 			lock, err := f.pool.Begin(t.Context())
 			if err == nil {
 				_, err = lock.Exec(t.Context(), "SET LOCAL idle_in_transaction_session_timeout = 0; LOCK queengate.custom_domains")
@@ -98,7 +98,7 @@ func TestLoadOutlastsItsTimeoutWhileRowsArrive(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.exec("INSERT INTO queengate.revoked_tokens (jti, expires_at) SELECT md5(n::text), now() FROM generate_series(1, 2000) n") // 110 kB
-	b := NewBook(quiet, f.over(&line{}, func(c *pgxpool.Config) {
+	b := NewCache(quiet, f.over(&line{}, func(c *pgxpool.Config) {
 		c.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 			return slowConn{conn}, err
@@ -118,7 +118,7 @@ func TestComparingRowsFindsEveryKindOfChange(t *testing.T) {
 	following, reloading := f.written(testFile(t)), f.written(testFile(t))
 	for _, s := range f.steps() {
 		f.exec(s.sql, s.args...)
-		restarted := NewBook(quiet, f.pool, time.Hour, WithFile(file))
+		restarted := NewCache(quiet, f.pool, time.Hour, WithFile(file))
 		if err := errors.Join(following.refresh(t.Context()), reloading.reload(t.Context()), restarted.Load(t.Context()), restarted.store()); err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +134,7 @@ func TestFullReloadKeepsWhatHasNotChanged(t *testing.T) {
 	t.Parallel()
 	f, file := setup(t, time.Hour), testFile(t)
 	f.written(file)
-	b := NewBook(quiet, f.pool, time.Hour, WithFile(file))
+	b := NewCache(quiet, f.pool, time.Hour, WithFile(file))
 	if err := b.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}

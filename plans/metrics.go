@@ -14,7 +14,7 @@ import (
 var (
 	descUnavailable = prometheus.NewDesc("queengate_control_database_away",
 		"1 while the control database is unavailable and cached data is served.", nil, nil)
-	descBookAge = prometheus.NewDesc("queengate_control_book_age_seconds",
+	descCacheAge = prometheus.NewDesc("queengate_control_book_age_seconds",
 		"Time since the last sync with the control database.", nil, nil)
 	descFileAge = prometheus.NewDesc("queengate_control_file_age_seconds",
 		"Age of the last-known-good file; absent without one.", nil, nil)
@@ -23,9 +23,9 @@ var (
 )
 
 // Describe implements prometheus.Collector.
-func (b *Book) Describe(d chan<- *prometheus.Desc) {
+func (b *Cache) Describe(d chan<- *prometheus.Desc) {
 	d <- descUnavailable
-	d <- descBookAge
+	d <- descCacheAge
 	if b.file != nil {
 		d <- descFileAge
 		d <- descFileErrors
@@ -33,7 +33,7 @@ func (b *Book) Describe(d chan<- *prometheus.Desc) {
 }
 
 // Collect implements prometheus.Collector.
-func (b *Book) Collect(out chan<- prometheus.Metric) {
+func (b *Cache) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64) { out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
 	outage := 0.0
 	if b.unavailable.Load() {
@@ -41,7 +41,7 @@ func (b *Book) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(descUnavailable, outage)
 	if synced := b.Synced(); !synced.IsZero() {
-		gauge(descBookAge, time.Since(synced).Seconds())
+		gauge(descCacheAge, time.Since(synced).Seconds())
 	}
 	if b.file == nil {
 		return
@@ -54,7 +54,7 @@ func (b *Book) Collect(out chan<- prometheus.Metric) {
 
 // Health describes the connection to the control database and, during an outage, the time until the cache expires. An outage
 // is not an error, because known clusters are still served; an expired cache is. It never blocks.
-func (b *Book) Health(context.Context) (fact string, err error) {
+func (b *Cache) Health(context.Context) (fact string, err error) {
 	synced := b.Synced()
 	since := synced.UTC().Format(time.RFC3339)
 	if fault, _ := b.fault.Load().(dbfault.Fault); fault != dbfault.None {

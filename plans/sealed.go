@@ -54,7 +54,7 @@ func (d *document) seal(secret []byte) ([]byte, error) {
 	}
 	text, err := d.appendGob(bytes.Clone(header), aead.Overhead())
 	if err != nil {
-		return nil, fmt.Errorf("encode the book: %w", err)
+		return nil, fmt.Errorf("encode the cache: %w", err)
 	}
 	// In place, because the text can take tens of megabytes.
 	return aead.Seal(text[:len(header)], make([]byte, aead.NonceSize()), text[len(header):], header), nil
@@ -84,7 +84,7 @@ func unseal(file, secret []byte) (*document, error) {
 func sealer(secret, salt []byte) (cipher.AEAD, error) {
 	key, err := hkdf.Key(sha256.New, secret, salt, sealedInfo, 32)
 	if err != nil {
-		return nil, fmt.Errorf("derive the key of the book: %w", err)
+		return nil, fmt.Errorf("derive the key of the cache: %w", err)
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {

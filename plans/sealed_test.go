@@ -80,7 +80,7 @@ func TestInvalidFileIsRefused(t *testing.T) {
 			if err := os.WriteFile(bad.Path, c.content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			away := NewBook(quiet, f.over(&line{cut: true}), time.Hour, WithFile(bad))
+			away := NewCache(quiet, f.over(&line{cut: true}), time.Hour, WithFile(bad))
 			err := away.Load(t.Context())
 			if err == nil || c.want != nil && !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), bad.Path) {
 				t.Errorf("without the database: got %v, want %v %s", err, c.want, c.says)
@@ -89,7 +89,7 @@ func TestInvalidFileIsRefused(t *testing.T) {
 				t.Error("something of it is in force")
 			}
 			// With the database it is replaced, and not left for a next time.
-			there := NewBook(quiet, f.over(&line{}), time.Hour, WithFile(bad))
+			there := NewCache(quiet, f.over(&line{}), time.Hour, WithFile(bad))
 			if err := there.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +99,7 @@ func TestInvalidFileIsRefused(t *testing.T) {
 			if err := there.store(); err != nil {
 				t.Fatal(err)
 			}
-			again := NewBook(quiet, f.over(&line{cut: true}), time.Hour, WithFile(bad))
+			again := NewCache(quiet, f.over(&line{cut: true}), time.Hour, WithFile(bad))
 			if err := again.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}

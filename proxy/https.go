@@ -78,7 +78,7 @@ var exposedHeaders = strings.Join([]string{
 
 // corsPolicy decides which browser origins may read responses. Safe for concurrent use.
 type corsPolicy struct {
-	cache   Book
+	cache   Cache
 	origins atomic.Pointer[originIndex]
 }
 

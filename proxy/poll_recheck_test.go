@@ -212,7 +212,7 @@ func BenchmarkRecheck(b *testing.B) {
 		w.gateway.park(w.parkable(1+i%100), time.Now().Add(time.Hour))
 	}
 	b.Run("another cluster", func(b *testing.B) {
-		snap := w.book.Snapshot()
+		snap := w.cache.Snapshot()
 		for b.Loop() {
 			w.gateway.parked.Recheck(snap)
 		}

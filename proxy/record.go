@@ -23,7 +23,7 @@ import (
 
 // recorder keeps the records that tenants can look up: billable usage, refusals and the audit log.
 type recorder struct {
-	cache    Book
+	cache    Cache
 	gate     *quota.Gate
 	journal  *meter.Journal // nil: usage is not metered
 	refusals *refusals.Log  // nil: refusals are not recorded

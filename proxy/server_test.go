@@ -29,8 +29,8 @@ func TestMain(m *testing.M) {
 func TestPanicBecomesA500(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})
-	good := w.book.Snapshot()
-	w.book.current.Store(nil)
+	good := w.cache.Snapshot()
+	w.cache.current.Store(nil)
 	for name, request := range map[string]string{"with a body": w.push(aPush), "without": w.head("GET", "/api/v1/pop/queue/q")} {
 		c := w.dial()
 		c.send(request)
@@ -38,7 +38,7 @@ func TestPanicBecomesA500(t *testing.T) {
 			t.Errorf("%s: got %d %q", name, r.StatusCode, r.body)
 		}
 	}
-	w.book.current.Store(good)
+	w.cache.current.Store(good)
 	if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
 		t.Errorf("afterwards: got %d %q", r.StatusCode, r.body)
 	}

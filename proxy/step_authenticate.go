@@ -23,7 +23,7 @@ const (
 
 // authenticator turns credentials into principals. Safe for concurrent use.
 type authenticator struct {
-	cache    Book
+	cache    Cache
 	verifier *auth.Verifier
 	hosts    *hostTable
 	failures *edge.AuthFailures

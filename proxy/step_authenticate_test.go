@@ -27,7 +27,7 @@ func TestAKeyThatIsNewerThanTheSnapshotIsLookedFor(t *testing.T) {
 		}
 		return true
 	}
-	w.book.catchUp.Store(&made)
+	w.cache.catchUp.Store(&made)
 	with := func(key string) string { return strings.Replace(w.push(aPush), w.key, key, 1) }
 	for range 2 {
 		if r := w.ask(with(plaintext)); r.StatusCode != 201 {
@@ -58,7 +58,7 @@ func TestUnknownKeysDoNotPileUp(t *testing.T) {
 		<-hold
 		return false
 	}
-	w.book.catchUp.Store(&held)
+	w.cache.catchUp.Store(&held)
 	unknown, _, _ := auth.NewKey("live")
 	request := strings.Replace(w.push(aPush), w.key, unknown, 1)
 	var waiting []*wireConn

@@ -39,7 +39,7 @@ func checkCluster(cluster *plans.Cluster, route *wire.Route) *wire.Error {
 }
 
 // authorizeBody is authorize for the operations that the scanner found in the body.
-func authorizeBody(cache Book, ex *exchange) *wire.Error {
+func authorizeBody(cache Cache, ex *exchange) *wire.Error {
 	for _, r := range ex.requirements {
 		if e := quota.AskLife(ex.cluster.Status, r.flow); e != nil {
 			return e
@@ -71,7 +71,7 @@ func checkBodyFeature(cluster *plans.Cluster, r requirement) *wire.Error {
 }
 
 // checkBodyRole checks the principal's role for an operation in the body. Restricted rights count once the names have been checked.
-func (ex *exchange) checkBodyRole(cache Book, class wire.Class) *wire.Error {
+func (ex *exchange) checkBodyRole(cache Cache, class wire.Class) *wire.Error {
 	if ex.needsKnown {
 		return checkNeeds(&ex.principal, ex.cluster, restrict.Need{Class: class, List: restrict.Any})
 	}

@@ -42,18 +42,18 @@ const (
 	tokenSecret = "0123456789abcdef0123456789abcdef"
 )
 
-// book is a Book whose snapshot a test replaces.
-type book struct {
+// fakeCache is a Cache whose snapshot a test replaces.
+type fakeCache struct {
 	current atomic.Pointer[plans.Snapshot]
 	hooks   []func(old, new *plans.Snapshot)
 	catchUp atomic.Pointer[func(ctx context.Context) bool] // nil: it is the latest
 }
 
-func (b *book) Snapshot() *plans.Snapshot { return b.current.Load() }
+func (b *fakeCache) Snapshot() *plans.Snapshot { return b.current.Load() }
 
-func (b *book) OnChange(f func(old, new *plans.Snapshot)) { b.hooks = append(b.hooks, f) }
+func (b *fakeCache) OnChange(f func(old, new *plans.Snapshot)) { b.hooks = append(b.hooks, f) }
 
-func (b *book) CatchUp(ctx context.Context, _ time.Time) bool {
+func (b *fakeCache) CatchUp(ctx context.Context, _ time.Time) bool {
 	f := b.catchUp.Load()
 	return f == nil || (*f)(ctx)
 }
@@ -63,7 +63,7 @@ type world struct {
 	t         testing.TB
 	gateway   *Gateway
 	broker    *scripted
-	book      *book
+	cache     *fakeCache
 	facts     plans.Facts
 	cluster   *plans.Cluster // acme, of the key
 	other     *plans.Cluster // zeta
@@ -93,7 +93,7 @@ type options struct {
 
 func setup(t testing.TB, o options) *world {
 	t.Helper()
-	w := &world{t: t, book: &book{}, metrics: prometheus.NewRegistry(), stopped: make(chan error, 1)}
+	w := &world{t: t, cache: &fakeCache{}, metrics: prometheus.NewRegistry(), stopped: make(chan error, 1)}
 	address := o.address
 	if address == "" {
 		w.broker = newScripted(t, o.broker)
@@ -138,7 +138,7 @@ func setup(t testing.TB, o options) *world {
 		o.log = testLog{t}
 	}
 	w.gateway, err = New(Options{
-		Log: slog.New(slog.NewTextHandler(o.log, &slog.HandlerOptions{Level: slog.LevelDebug})), Config: cfg, Book: w.book,
+		Log: slog.New(slog.NewTextHandler(o.log, &slog.HandlerOptions{Level: slog.LevelDebug})), Config: cfg, Cache: w.cache,
 		Verifier: verifier, Metrics: w.metrics, Fleet: o.fleet, Tracer: o.tracer,
 	})
 	if err != nil {
@@ -174,8 +174,8 @@ func setup(t testing.TB, o options) *world {
 // publish makes the facts, as they are now, the snapshot.
 func (w *world) publish() {
 	next := plans.Compose(w.facts)
-	old := w.book.current.Swap(next)
-	for _, f := range w.book.hooks {
+	old := w.cache.current.Swap(next)
+	for _, f := range w.cache.hooks {
 		f(old, next)
 	}
 }

@@ -40,7 +40,7 @@ func (g *gateway) addACME(ctx context.Context, plain, secure net.Listener) error
 	)
 	cfg.Subjects = func() []tls.Subject {
 		// Also once a minute, because a reloaded file may cover other names.
-		if snap := g.book.Snapshot(); snap != seen || time.Since(listedAt) > time.Minute {
+		if snap := g.cache.Snapshot(); snap != seen || time.Since(listedAt) > time.Minute {
 			seen, listedAt, subjects = snap, time.Now(), c.ACMESubjects(snap, sources.HasFile)
 		}
 		return subjects

@@ -76,7 +76,7 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	var api *control.API
 	logins, err := login.New(login.Options{
 		Config: c.LoginOptions(), Log: g.log.With("part", "login"), Pool: pool, Verifier: g.proxy.Verifier(),
-		Secret: secret, StorageKeys: storageKeys, Fetcher: issuers.Fetcher, CatchUp: g.book.CatchUp, Metrics: g.metrics,
+		Secret: secret, StorageKeys: storageKeys, Fetcher: issuers.Fetcher, CatchUp: g.cache.CatchUp, Metrics: g.metrics,
 		ReadyCells: func(ctx context.Context) []string { return api.ReadyCells(ctx) },
 	})
 	if err != nil {
@@ -105,7 +105,7 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	}
 	alerts := g.newMonitor(pool)
 	api = control.New(control.Options{
-		Log: g.log.With("part", "control"), Pool: pool, Book: g.book, Gateway: g.proxy, Version: obs.Version(), Secret: secret,
+		Log: g.log.With("part", "control"), Pool: pool, Cache: g.cache, Gateway: g.proxy, Version: obs.Version(), Secret: secret,
 		Login: logins, Webhooks: webhooks, Monitor: alerts, Usage: usage, AuditFile: auditFile, Mover: mover, Metrics: g.metrics,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
 		Payment: paymentPage, DashboardURL: strings.TrimSuffix(c.Login.PublicURL, "/") + dashboard.Prefix,
@@ -158,6 +158,6 @@ func (g *gateway) newMonitor(pool *pgxpool.Pool) *monitor.Monitor {
 	return monitor.New(monitor.Options{
 		Log: g.log.With("part", "monitor"), Pool: pool, Metrics: g.metrics, Interval: g.config.Webhooks.CheckInterval,
 		SendsMail: logins.SMTP.Addr != "", Site: eventtext.Site{SupportURL: logins.SupportURL},
-		Cells: g.proxy.Cells(), Snapshot: g.book.Snapshot, FileCertificates: g.options.certificates.FileCertificates,
+		Cells: g.proxy.Cells(), Snapshot: g.cache.Snapshot, FileCertificates: g.options.certificates.FileCertificates,
 	})
 }

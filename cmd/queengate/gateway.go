@@ -94,7 +94,7 @@ type gatewayOptions struct {
 type gateway struct {
 	*process
 	options gatewayOptions
-	book    *plans.Book // the cache of the control database
+	cache   *plans.Cache // the cache of the control database
 	proxy   *proxy.Gateway
 
 	kafkaAddr string // see control.Options.KafkaAddr
@@ -108,15 +108,15 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 		return err
 	}
 	if o.ownsHeap {
-		limitHeapGrowth(g.book)
+		limitHeapGrowth(g.cache)
 	}
-	if err := g.book.Load(ctx); err != nil {
+	if err := g.cache.Load(ctx); err != nil {
 		return fmt.Errorf("postgres.control_dsn: %w", err)
 	}
 	gate := g.proxy.Gate()
 	maps.Copy(p.health, g.proxy.Health())
-	p.health["redis"], p.health["control"] = fleetHealth(gate), controlHealth(g.book)
-	p.group.Add("book", g.book)
+	p.health["redis"], p.health["control"] = fleetHealth(gate), controlHealth(g.cache)
+	p.group.Add("book", g.cache)
 
 	brokers, err := p.config.Gateway.BrokersByCell()
 	if err != nil {
@@ -133,7 +133,7 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 		Log: p.log.With("part", "wipe"), Pool: o.pool, Cells: deletingCells{g.proxy.Cells(), mover}, Erase: gate.Erase,
 		Settle: p.config.Gateway.WipeSettle, Metrics: p.metrics,
 	})
-	g.book.OnChange(wiper.Follow)
+	g.cache.OnChange(wiper.Follow)
 	p.group.Add("wipe", wiper)
 
 	if err := g.listenForClients(ctx); err != nil {
@@ -153,7 +153,7 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 // come before all that reach Redis, brokers, tenants or a certificate authority.
 func (g *gateway) addAnnouncer(brokers map[string][]string) {
 	o := presence.Options{
-		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.book.Snapshot, Key: g.options.key, Brokers: brokers,
+		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.cache.Snapshot, Key: g.options.key, Brokers: brokers,
 		InProcess: g.options.inProcess,
 	}
 	if g.options.cacheControlData {
@@ -186,7 +186,7 @@ func (d deletingCells) Wipe(ctx context.Context, c *plans.Cluster) (wire.WipeAns
 	return d.Cells.Wipe(ctx, c)
 }
 
-// newProxy creates g.book, not yet loaded, and g.proxy.
+// newProxy creates g.cache, not yet loaded, and g.proxy.
 func (g *gateway) newProxy() error {
 	c, o := g.config, g.options
 	cfg, cfgErr := c.ProxyOptions()
@@ -201,12 +201,12 @@ func (g *gateway) newProxy() error {
 		return err
 	}
 
-	bookOptions := []plans.Option{plans.WithMaxAge(c.Gateway.BookMaxAge)}
+	cacheOptions := []plans.Option{plans.WithMaxAge(c.Gateway.BookMaxAge)}
 	if o.cacheControlData {
-		bookOptions = append(bookOptions, plans.WithFile(plans.File{Path: o.dir.Path("control.book"), Secret: o.key.Seed(), Origin: origin(o.pool)}))
+		cacheOptions = append(cacheOptions, plans.WithFile(plans.File{Path: o.dir.Path("control.book"), Secret: o.key.Seed(), Origin: origin(o.pool)}))
 	}
-	g.book = plans.NewBook(o.log.With("part", "book"), o.pool, 0, bookOptions...)
-	g.metrics.MustRegister(g.book)
+	g.cache = plans.NewCache(o.log.With("part", "book"), o.pool, 0, cacheOptions...)
+	g.metrics.MustRegister(g.cache)
 
 	store := meter.NewStore(o.pool)
 	var unsavedUsage quota.Shelf
@@ -220,13 +220,13 @@ func (g *gateway) newProxy() error {
 		}
 	}
 	g.proxy, err = proxy.New(proxy.Options{
-		Config: cfg, Log: o.log, Book: g.book, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,
+		Config: cfg, Log: o.log, Cache: g.cache, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,
 		Fleet: fleet, Peers: store, Months: store, Shelf: unsavedUsage, Lineage: g.lineage.Claim,
 	})
 	if err != nil {
 		return usageError{err}
 	}
-	g.book.OnChange(func(old, new *plans.Snapshot) {
+	g.cache.OnChange(func(old, new *plans.Snapshot) {
 		if slices.Equal(old.Clusters(), new.Clusters()) {
 			return
 		}
@@ -299,9 +299,9 @@ func (g *gateway) listenForKafka(ctx context.Context) error {
 }
 
 // controlHealth reports a gateway that serves from its cache of the control database as degraded.
-func controlHealth(book *plans.Book) obs.Health {
+func controlHealth(cache *plans.Cache) obs.Health {
 	return func(ctx context.Context) (string, error) {
-		fact, err := book.Health(ctx)
+		fact, err := cache.Health(ctx)
 		if strings.HasPrefix(fact, "unavailable") {
 			fact = obs.Degraded(fact)
 		}

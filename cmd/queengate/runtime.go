@@ -28,13 +28,13 @@ const (
 )
 
 // limitHeapGrowth keeps GOGC in step with the size of the cache. Call it before the cache is loaded.
-func limitHeapGrowth(book *plans.Book) {
+func limitHeapGrowth(cache *plans.Cache) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
 	current := loadHeapGrowth
 	debug.SetGCPercent(current)
-	book.OnChange(func(_, next *plans.Snapshot) {
+	cache.OnChange(func(_, next *plans.Snapshot) {
 		if growth := heapGrowthFor(len(next.Clusters())); growth != current { // setting it stops the world
 			current = growth
 			debug.SetGCPercent(growth)

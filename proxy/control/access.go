@@ -121,7 +121,7 @@ func (c *call) authenticate(rt *route) (err error) {
 		if strings.HasPrefix(token, auth.OperatorKeyPrefix) {
 			return c.authenticateKey(hash[:])
 		}
-		if c.api.opts.Book.Snapshot().KeyByHash(hash) != nil {
+		if c.api.opts.Cache.Snapshot().KeyByHash(hash) != nil {
 			if c.console && rt != nil && (rt.apiKeys || rt.keyManagers || rt.keyScope != "") {
 				return c.authenticateClusterKey(rt)
 			}
@@ -163,7 +163,7 @@ func (c *call) authenticateKey(hash []byte) error {
 
 // authenticateClusterKey checks an API key as the queue routes do, and makes it a member of its own cluster.
 func (c *call) authenticateClusterKey(rt *route) error {
-	gateway, snap := c.api.opts.Gateway, c.api.opts.Book.Snapshot()
+	gateway, snap := c.api.opts.Gateway, c.api.opts.Cache.Snapshot()
 	client, _ := netip.ParseAddrPort(c.r.RemoteAddr) // an invalid address matches no CIDR
 	p, err := gateway.Verifier().Verify(snap, auth.Request{
 		Authorization: []byte(c.r.Header.Get("Authorization")), Remote: client.Addr(), Now: time.Now(),

@@ -43,7 +43,7 @@ import (
 type Options struct {
 	Log     *slog.Logger
 	Pool    *pgxpool.Pool // of the control database
-	Book    *plans.Book
+	Cache   *plans.Cache
 	Gateway *proxy.Gateway
 	Login   *login.Service
 	Version string

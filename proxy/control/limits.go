@@ -41,7 +41,7 @@ type usage struct {
 // enforcedCluster returns the request's cluster and its plan as this gateway enforces them.
 func enforcedCluster(c *call) (*plans.Cluster, *plans.Plan, error) {
 	c.catchUp() // another gateway may just have created or changed the cluster
-	snap := c.api.opts.Book.Snapshot()
+	snap := c.api.opts.Cache.Snapshot()
 	cluster := snap.ClusterByID(c.cluster)
 	if cluster == nil {
 		return nil, nil, wire.Errorf(wire.DatabaseUnavailable, "this gateway has not loaded the cluster yet")

@@ -28,10 +28,10 @@ const findingsTimeout = 2 * requestTimeout
 
 func getFindings(c *call) (findings.Attention, error) {
 	a, id := c.api, c.cluster
-	if a.opts.Book.Snapshot().ClusterByID(id) == nil {
+	if a.opts.Cache.Snapshot().ClusterByID(id) == nil {
 		c.catchUp() // another gateway may just have created it
 	}
-	cluster := a.opts.Book.Snapshot().ClusterByID(id)
+	cluster := a.opts.Cache.Snapshot().ClusterByID(id)
 	if cluster == nil {
 		return findings.Attention{}, wire.Errorf(wire.DatabaseUnavailable, "this gateway has not loaded the cluster yet")
 	}

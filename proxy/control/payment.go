@@ -59,7 +59,7 @@ func (c *call) addPaymentLink(err error) error {
 		return err
 	}
 	next := "organization"
-	if cluster := c.api.opts.Book.Snapshot().ClusterByID(c.cluster); cluster != nil && c.route.role != roleOwner {
+	if cluster := c.api.opts.Cache.Snapshot().ClusterByID(c.cluster); cluster != nil && c.route.role != roleOwner {
 		next = "billing?cluster=" + url.QueryEscape(cluster.Slug)
 	}
 	link, err := createPaymentLink(c, wire.PaymentLinkCreate{Next: next})

@@ -19,7 +19,7 @@ func checkCells(c *call) {
 	c.catchUp() // another gateway may just have added a cell
 	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
 	defer cancel()
-	cells := c.api.opts.Book.Snapshot().Cells()
+	cells := c.api.opts.Cache.Snapshot().Cells()
 	errs := make([]error, len(cells))
 	var asking sync.WaitGroup
 	for i, cell := range cells {

@@ -177,7 +177,7 @@ func planMembers(c *call, condition string, arg any) ([]planMember, error) {
 		WHERE `+condition+` AND 'deleting' NOT IN (c.status, t.status) ORDER BY c.slug COLLATE "C"`, arg)
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (planMember, error) {
 		m, err := pgx.RowToStructByPos[planMember](row)
-		if live := c.api.opts.Book.Snapshot().ClusterByID(m.ID); live != nil { // this gateway's count may not be saved yet
+		if live := c.api.opts.Cache.Snapshot().ClusterByID(m.ID); live != nil { // this gateway's count may not be saved yet
 			m.MonthMessages = max(m.MonthMessages, c.api.opts.Gateway.Gate().Snapshot(live, time.Now()).MonthMessages)
 		}
 		return m, err

@@ -87,7 +87,7 @@ func New(o Options) *Wiper {
 	}
 }
 
-// Follow wakes the Wiper when a cluster has begun to be deleting; it is for plans.Book.OnChange.
+// Follow wakes the Wiper when a cluster has begun to be deleting; it is for plans.Cache.OnChange.
 func (w *Wiper) Follow(old, new *plans.Snapshot) {
 	for _, c := range new.Clusters() {
 		if c.Status != plans.Deleting {

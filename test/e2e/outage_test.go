@@ -231,7 +231,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 			}
 		}
 		if age := metric(t, "http://"+g.Ops+"/metrics", "queengate_control_book_age_seconds"); age <= 0 {
-			t.Errorf("age of the book: %v", age)
+			t.Errorf("age of the cache: %v", age)
 		}
 	}
 	known := f.key

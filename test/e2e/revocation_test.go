@@ -39,7 +39,7 @@ type guarded struct {
 	t        *testing.T
 	db       *pgxpool.Pool
 	gateways [2]string // addresses
-	books    [2]*plans.Book
+	caches   [2]*plans.Cache
 	parked   chan struct{} // a mark for every poll that waits at the broker
 	client   *http.Client
 	signer   ed25519.PrivateKey // of the provider
@@ -109,14 +109,14 @@ func (g *guarded) startGateway(i int, cellKey ed25519.PrivateKey) {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
-	book := plans.NewBook(log, g.db, 0)
+	cache := plans.NewCache(log, g.db, 0)
 	gateway, err := proxy.New(proxy.Options{
-		Log: log, Book: book, Verifier: verifier, Metrics: prometheus.NewRegistry(), Config: proxy.Config{CellKey: cellKey, RefusalHold: -1},
+		Log: log, Cache: cache, Verifier: verifier, Metrics: prometheus.NewRegistry(), Config: proxy.Config{CellKey: cellKey, RefusalHold: -1},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := book.Load(t.Context()); err != nil {
+	if err := cache.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -124,10 +124,10 @@ func (g *guarded) startGateway(i int, cellKey ed25519.PrivateKey) {
 		t.Fatal(err)
 	}
 	gateway.Listen(ln)
-	g.gateways[i], g.books[i] = ln.Addr().String(), book
+	g.gateways[i], g.caches[i] = ln.Addr().String(), cache
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 2)
-	go func() { ended <- book.Run(ctx) }()
+	go func() { ended <- cache.Run(ctx) }()
 	go func() { ended <- gateway.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
@@ -300,8 +300,8 @@ func (g *guarded) revoke(what string, credential func(*bearerOf) string, revoke 
 	text := credential(b)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*testkit.Patience)
 	defer cancel()
-	for i, book := range g.books {
-		testkit.Eventually(t, testkit.Patience, "the bearer", func() bool { return book.Snapshot().ClusterByID(b.cluster) != nil })
+	for i, cache := range g.caches {
+		testkit.Eventually(t, testkit.Patience, "the bearer", func() bool { return cache.Snapshot().ClusterByID(b.cluster) != nil })
 		testkit.Eventually(t, testkit.Patience, what+": let in", func() bool { return g.pop(ctx, i, b, text, false) == http.StatusNoContent })
 	}
 	var polls sync.WaitGroup

@@ -48,9 +48,9 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 	ctx, c := t.Context(), shared(t).newCluster(t, "")
 	c.exec(t, "SELECT queengate.set_tenant_time_zone(tenant_id, 'Asia/Kathmandu') FROM queengate.clusters WHERE id = $1", c.id)
 	log, store := slog.New(slog.DiscardHandler), meter.NewStore(c.db)
-	book := plans.NewBook(log, c.db, 0)
-	noError(t, book.Load(ctx))
-	free := book.Snapshot().ClusterByID(uuid.MustParse(c.id))
+	cache := plans.NewCache(log, c.db, 0)
+	noError(t, cache.Load(ctx))
+	free := cache.Snapshot().ClusterByID(uuid.MustParse(c.id))
 	limited := *free
 	limited.Limits.MonthlyMessages = new(int64(1000))
 	month, begin, end := meter.MonthOf(time.Now(), free.Limits.Zone.Location())

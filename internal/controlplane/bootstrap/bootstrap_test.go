@@ -38,11 +38,11 @@ func count(t *testing.T, pool *pgxpool.Pool, table string) int {
 
 func snapshot(t *testing.T, pool *pgxpool.Pool) *plans.Snapshot {
 	t.Helper()
-	book := plans.NewBook(slog.New(slog.DiscardHandler), pool, time.Hour)
-	if err := book.Load(t.Context()); err != nil {
+	cache := plans.NewCache(slog.New(slog.DiscardHandler), pool, time.Hour)
+	if err := cache.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return book.Snapshot()
+	return cache.Snapshot()
 }
 
 // TestBootstrappedKeysWork goes from an empty database to keys that a gateway admits, each to its own class only.

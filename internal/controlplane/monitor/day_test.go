@@ -139,7 +139,7 @@ func replayDay(t *testing.T, length int) {
 	cluster := s.newTenant("healthy", "us")
 	s.query("SELECT queengate.create_user((queengate.cluster($1)).tenant_id, 'joy@example.com')", cluster)
 	s.query("SELECT queengate.grant_cluster_role($1, 'joy@example.com', 'admin')", cluster)
-	s.must(s.book.Load(t.Context()))
+	s.must(s.cache.Load(t.Context()))
 	healthy := newWorkload(seeded.Rand(0), length)
 	troubled := healthy
 	workloads := map[string]*workload{"healthy": &healthy, "acme": &troubled}
@@ -172,7 +172,7 @@ func replayDay(t *testing.T, length int) {
 		}
 		if current != nil && (current.repeat || began.Equal(s.now)) {
 			current.start()
-			s.must(s.book.Load(t.Context()))
+			s.must(s.cache.Load(t.Context()))
 		}
 		sent := s.tick(m)
 		for name, bodies := range sent {
@@ -196,7 +196,7 @@ func replayDay(t *testing.T, length int) {
 
 func TestNoisyStagingDoesNotSilenceProduction(t *testing.T) {
 	s := newMailServer(t)
-	s.must(s.book.Load(t.Context()))
+	s.must(s.cache.Load(t.Context()))
 	m, second, production := s.gateway(), 0, "[]"
 	s.serve = func(cluster, path string) string {
 		if cluster == "staging" {

@@ -11,7 +11,7 @@ import (
 func TestExpiredMessagesAreReportedOnceAnHour(t *testing.T) {
 	w := newWorld(t)
 	h, m := w.listen(w.acme, "{messages.expired}"), w.gateway()
-	w.must(w.book.Load(t.Context()))
+	w.must(w.cache.Load(t.Context()))
 	var asked string
 	checkAfter := func(d time.Duration, history string) error {
 		w.serve = func(cluster, path string) string {

@@ -128,7 +128,7 @@ func TestFindingsOfTheControlDatabase(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	card, err := w.Attention(ctx, c.book.Snapshot().ClusterByID(c.acme))
+	card, err := w.Attention(ctx, c.cache.Snapshot().ClusterByID(c.acme))
 	c.must(err)
 	var shown []string
 	for _, item := range card.Items {
@@ -149,7 +149,7 @@ func TestFindingsOfTheControlDatabase(t *testing.T) {
 	all.want(summaries, "finding.opened Message rate limit: 2 requests refused", "finding.resolved The API key soon (soon0000) was rotated or revoked")
 
 	c.down = true
-	if card, err = w.Attention(ctx, c.book.Snapshot().ClusterByID(c.acme)); err != nil || card.Complete || len(card.Items) != 4 {
+	if card, err = w.Attention(ctx, c.cache.Snapshot().ClusterByID(c.acme)); err != nil || card.Complete || len(card.Items) != 4 {
 		t.Errorf("without the cell, want an incomplete list; got %+v, %v", card, err)
 	}
 }

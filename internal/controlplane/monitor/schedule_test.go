@@ -104,7 +104,7 @@ func TestHangingCellAndCostlyClusterDelayNoOther(t *testing.T) {
 	m := w.gateway()
 	w.pass(1, m)
 	w.listen(w.newTenant("hanging", "us"), findingEvents)
-	w.must(w.book.Load(t.Context()))
+	w.must(w.cache.Load(t.Context()))
 	hang = true
 	var cells errgroup.Group
 	testkit.Eventually(t, testkit.Patience, "more readings of acme", func() bool {

@@ -164,7 +164,7 @@ func TestExpiryIsAFindingWhoseEndIsNotMailed(t *testing.T) {
 	s.pass(3, m)
 	s.wantMail("ann: acme needs attention")
 	covered.want("type")
-	card, err := m.Attention(t.Context(), s.book.Snapshot().ClusterByID(s.acme))
+	card, err := m.Attention(t.Context(), s.cache.Snapshot().ClusterByID(s.acme))
 	if err != nil || !card.Complete || len(card.Items) != 1 || card.Items[0].Text != "50 unfinished messages expired in q in the last day" {
 		t.Errorf("got %+v, %v", card, err)
 	}

@@ -45,7 +45,7 @@ const simulateClock = `CREATE SEQUENCE public.clock;
 type world struct {
 	t           *testing.T
 	pool        *pgxpool.Pool
-	book        *plans.Book
+	cache       *plans.Cache
 	options     Options
 	now         time.Time
 	acme, rival uuid.UUID // the clusters
@@ -73,8 +73,8 @@ func newWorld(t *testing.T) *world {
 	w.query("SELECT queengate.create_cell('eu', 'http://cell.invalid')")
 	w.acme, w.rival = w.newTenant("acme", "eu"), w.newTenant("rival", "eu")
 	log := slog.New(slog.DiscardHandler)
-	w.book = plans.NewBook(log, w.pool, time.Hour)
-	w.options = Options{Log: log, Pool: w.pool, Interval: interval, Cells: w, Snapshot: w.book.Snapshot, FileCertificates: func() []*x509.Certificate { return nil }}
+	w.cache = plans.NewCache(log, w.pool, time.Hour)
+	w.options = Options{Log: log, Pool: w.pool, Interval: interval, Cells: w, Snapshot: w.cache.Snapshot, FileCertificates: func() []*x509.Certificate { return nil }}
 	return w
 }
 
@@ -102,7 +102,7 @@ func (w *world) check(m *Monitor) error {
 // pass lets some intervals pass. In each, all the gateways check at once.
 func (w *world) pass(checks int, gateways ...*Monitor) {
 	w.t.Helper()
-	w.must(w.book.Load(w.t.Context()))
+	w.must(w.cache.Load(w.t.Context()))
 	for range checks {
 		w.advance(interval)
 		var running errgroup.Group
@@ -167,7 +167,7 @@ func (w *world) Maintenance(_ context.Context, cell string, none wire.CellMainte
 
 func (w *world) StorageChanges(_ context.Context, _ string, since usagewire.Cursor) (usagewire.Changes, error) {
 	changes := usagewire.Changes{Complete: since.Transaction > 0, Next: usagewire.Cursor{Transaction: 1}}
-	for _, c := range w.book.Snapshot().Clusters() {
+	for _, c := range w.cache.Snapshot().Clusters() {
 		if !w.quiet && (c.ID == w.acme || w.serve != nil) {
 			changes.Changed = append(changes.Changed, c.BrokerTenant)
 		}
@@ -180,7 +180,7 @@ func (w *world) Levels(_ context.Context, _ string, tenants []uuid.UUID, each fu
 		return err
 	}
 	for _, tenant := range tenants {
-		if each(tenant, plans.LimitStorage, 0); !w.moved && tenant == w.book.Snapshot().ClusterByID(w.acme).BrokerTenant {
+		if each(tenant, plans.LimitStorage, 0); !w.moved && tenant == w.cache.Snapshot().ClusterByID(w.acme).BrokerTenant {
 			each(tenant, plans.LimitStorage, w.storage)
 		}
 	}

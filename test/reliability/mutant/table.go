@@ -352,14 +352,14 @@ var All = append([]Mutant{
 	},
 	{
 		"a lost notification is not made up for",
-		edit("plans/book.go", "			case <-wakeC:\n			case <-tick.C:\n", "			case <-wakeC:\n"),
+		edit("plans/cache.go", "			case <-wakeC:\n			case <-tick.C:\n", "			case <-wakeC:\n"),
 		// The second credentials are made before, and revoked meanwhile; the third ones would tell of it.
 		Kill{Run: gates("G8", "N23:mute", "-quiet", "7300ms"), Rule: "Y1"}.
 			andTest("./plans", "TestLostNotificationsAreRepaired"),
 	},
 	{
 		"a gateway keeps nothing for a start without its control database",
-		edit("plans/book.go", "func WithFile(f File) Option { return func(b *Book) { b.file = newFileWriter(b.log, f) } }", "func WithFile(File) Option { return func(*Book) {} }"),
+		edit("plans/cache.go", "func WithFile(f File) Option { return func(b *Cache) { b.file = newFileWriter(b.log, f) } }", "func WithFile(File) Option { return func(*Cache) {} }"),
 		Kill{Run: gates("G8", "N23:reboot"), Rule: "EXT"}.
 			andTest("./plans", "TestCacheStartsFromItsFileDuringAnOutage"),
 	},

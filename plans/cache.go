@@ -37,15 +37,15 @@ const (
 	pingInterval = 15 * time.Second // detects a LISTEN connection whose peer has vanished
 )
 
-// Book is the control-plane cache. Load reads the first Snapshot, and Run keeps it current: it refreshes on NOTIFY, and
+// Cache is the control-plane cache. Load reads the first Snapshot, and Run keeps it current: it refreshes on NOTIFY, and
 // polls the change log in case a notification is lost.
 //
 // A change costs reading its rows and copying the affected maps, or one shard of those for clusters and keys. A full reload
-// reads all rows, but parses and replaces only those that differ. BenchmarkBook measures both. Changes that arrive during a refresh
+// reads all rows, but parses and replaces only those that differ. BenchmarkCache measures both. Changes that arrive during a refresh
 // are applied together by the next.
 //
 // The cache expires some time after the last successful refresh (WithMaxAge), and can be saved across restarts (WithFile).
-type Book struct {
+type Cache struct {
 	log         *slog.Logger
 	pool        pg.Pool
 	poll        time.Duration
@@ -78,21 +78,21 @@ type anchor struct {
 // DefaultMaxAge is the default for WithMaxAge.
 const DefaultMaxAge = 24 * time.Hour
 
-// Option configures a Book.
-type Option func(*Book)
+// Option configures a Cache.
+type Option func(*Cache)
 
 // WithMaxAge sets how long the cache and its file stay valid after the last successful refresh. d must be positive.
-func WithMaxAge(d time.Duration) Option { return func(b *Book) { b.maxAge = d } }
+func WithMaxAge(d time.Duration) Option { return func(b *Cache) { b.maxAge = d } }
 
 // WithFile saves the cache to a file, from which Load can start while the database is unavailable.
-func WithFile(f File) Option { return func(b *Book) { b.file = newFileWriter(b.log, f) } }
+func WithFile(f File) Option { return func(b *Cache) { b.file = newFileWriter(b.log, f) } }
 
-// NewBook returns a Book on pool; it does no I/O. poll is the interval of the sequence poll (default 0.5 s).
-func NewBook(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options ...Option) *Book {
+// NewCache returns a Cache on pool; it does no I/O. poll is the interval of the sequence poll (default 0.5 s).
+func NewCache(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options ...Option) *Cache {
 	if poll <= 0 {
 		poll = defaultPoll
 	}
-	b := &Book{
+	b := &Cache{
 		log: log, pool: pg.Wrap(pool), poll: poll, maxAge: DefaultMaxAge, timeout: refreshTimeout,
 		catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
 	}
@@ -103,10 +103,10 @@ func NewBook(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options .
 }
 
 // Snapshot returns the current snapshot; never nil after Load.
-func (b *Book) Snapshot() *Snapshot { return b.current.Load() }
+func (b *Cache) Snapshot() *Snapshot { return b.current.Load() }
 
 // Synced returns when the snapshot was last known to be current; zero before Load.
-func (b *Book) Synced() time.Time {
+func (b *Cache) Synced() time.Time {
 	if ns := b.synced.Load(); ns != 0 {
 		return time.Unix(0, ns)
 	}
@@ -116,7 +116,7 @@ func (b *Book) Synced() time.Time {
 // CatchUp waits until the snapshot includes every change committed before at, and reports whether it does. It triggers a
 // refresh, which concurrent callers share. It fails at once while the database is unavailable, and when ctx ends. Run must
 // be running. Safe for concurrent use.
-func (b *Book) CatchUp(ctx context.Context, at time.Time) bool {
+func (b *Cache) CatchUp(ctx context.Context, at time.Time) bool {
 	for {
 		b.refreshedMu.Lock()
 		refreshed := b.refreshed
@@ -141,11 +141,11 @@ func (b *Book) CatchUp(ctx context.Context, at time.Time) bool {
 
 // OnChange registers f to be called with the old and the new snapshot after each change; at Load the old one is empty. Calls
 // are serial, and block only the next refresh. Call it before Run.
-func (b *Book) OnChange(f func(old, new *Snapshot)) { b.hooks = append(b.hooks, f) }
+func (b *Cache) OnChange(f func(old, new *Snapshot)) { b.hooks = append(b.hooks, f) }
 
 // Run keeps the cache current until ctx ends. While the database is unavailable, the last snapshot is served until it
 // expires, and then an empty one.
-func (b *Book) Run(ctx context.Context) error {
+func (b *Cache) Run(ctx context.Context) error {
 	wakeC := make(chan struct{}, 1)
 	var others sync.WaitGroup
 	defer others.Wait()
@@ -184,10 +184,10 @@ func (b *Book) Run(ctx context.Context) error {
 }
 
 // timeLeft returns the time until the cache expires, unless it is refreshed.
-func (b *Book) timeLeft() time.Duration { return b.maxAge - time.Since(b.Synced()) }
+func (b *Cache) timeLeft() time.Duration { return b.maxAge - time.Since(b.Synced()) }
 
 // expiry fires when the cache expires during an outage.
-func (b *Book) expiry() <-chan time.Time {
+func (b *Cache) expiry() <-chan time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.unavailable.Load() || b.rows == nil {
@@ -197,7 +197,7 @@ func (b *Book) expiry() <-chan time.Time {
 }
 
 // syncOnce refreshes the snapshot, expires it if it is too old, and logs the start and end of an outage.
-func (b *Book) syncOnce(ctx context.Context) {
+func (b *Cache) syncOnce(ctx context.Context) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	bounded := ctx
@@ -224,7 +224,7 @@ func (b *Book) syncOnce(ctx context.Context) {
 }
 
 // refresh applies the change log from the anchor. Usually there is no change, which takes one round trip.
-func (b *Book) refresh(ctx context.Context) error {
+func (b *Cache) refresh(ctx context.Context) error {
 	if b.rows == nil || b.anchor == (anchor{}) {
 		return b.reload(ctx)
 	}
@@ -265,7 +265,7 @@ func (b *Book) refresh(ctx context.Context) error {
 var oneSnapshot = pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}
 
 // applyRows publishes the rows of a refresh that started at began. If one cannot be parsed, nothing changes. mu is held.
-func (b *Book) applyRows(ch *changes, found rawRows, newest anchor, began time.Time) error {
+func (b *Cache) applyRows(ch *changes, found rawRows, newest anchor, began time.Time) error {
 	next := found
 	if !ch.all {
 		next = b.raw.replace(ch, found)
@@ -294,7 +294,7 @@ func (b *Book) applyRows(ch *changes, found rawRows, newest anchor, began time.T
 }
 
 // pruneRevoked removes the expired revocations that the snapshot has dropped, because the change log does not report expiry. mu is held.
-func (b *Book) pruneRevoked() {
+func (b *Cache) pruneRevoked() {
 	var expired changes
 	for _, shard := range b.raw[sqlRevoked] {
 		for jti := range eachRow(shard) {
@@ -307,7 +307,7 @@ func (b *Book) pruneRevoked() {
 }
 
 // publish builds and installs the snapshot of the rows, which were current at synced. mu is held.
-func (b *Book) publish(ch *changes, seq int64, synced time.Time) {
+func (b *Cache) publish(ch *changes, seq int64, synced time.Time) {
 	old := b.current.Load()
 	if old == nil {
 		old, ch = &Snapshot{}, &changes{all: true}
@@ -321,7 +321,7 @@ func (b *Book) publish(ch *changes, seq int64, synced time.Time) {
 }
 
 // setSnapshot installs next and calls the hooks. mu is held.
-func (b *Book) setSnapshot(next *Snapshot) {
+func (b *Cache) setSnapshot(next *Snapshot) {
 	old := b.current.Swap(next)
 	if old == nil {
 		old = &Snapshot{}
@@ -333,7 +333,7 @@ func (b *Book) setSnapshot(next *Snapshot) {
 
 // warnIfInconsistent logs a cluster whose overrides contradict its plan, such as a batch size above the burst. The database
 // allows that, because an operator may want it temporarily. Plans themselves are validated when they are written.
-func (b *Book) warnIfInconsistent(c *Cluster) {
+func (b *Cache) warnIfInconsistent(c *Cluster) {
 	if c == nil || len(b.rows.clusters[c.ID].overrides) == 0 {
 		return
 	}
@@ -387,7 +387,7 @@ func readChanges(ctx context.Context, q querier, from anchor, limit int) (logTai
 
 // listen triggers a refresh on every notification, and after every reconnect, because notifications are lost in between. It
 // uses its own connection: a pooled one would lose its subscription.
-func (b *Book) listen(ctx context.Context, wakeC chan<- struct{}) {
+func (b *Cache) listen(ctx context.Context, wakeC chan<- struct{}) {
 	backoff := minBackoff
 	for ctx.Err() == nil {
 		healthy, err := b.listenOnce(ctx, wakeC)
@@ -404,7 +404,7 @@ func (b *Book) listen(ctx context.Context, wakeC chan<- struct{}) {
 }
 
 // listenOnce listens on one connection until it fails; healthy reports that it was subscribed.
-func (b *Book) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy bool, err error) {
+func (b *Cache) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy bool, err error) {
 	cfg := b.pool.Config().ConnConfig
 	cfg.RuntimeParams["application_name"] = "queengate listen"
 	conn, err := pgx.ConnectConfig(ctx, cfg)
@@ -433,7 +433,7 @@ func (b *Book) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy b
 }
 
 // awaitNotification returns at a notification, or with an error when the connection no longer answers.
-func (b *Book) awaitNotification(ctx context.Context, conn *pgx.Conn) error {
+func (b *Cache) awaitNotification(ctx context.Context, conn *pgx.Conn) error {
 	for {
 		quiet, cancel := context.WithTimeout(ctx, pingInterval)
 		_, err := conn.WaitForNotification(quiet)

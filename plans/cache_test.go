@@ -34,11 +34,11 @@ const longest = 30 * time.Second
 
 var noon = time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 
-// fixture is a running book over a database with one cluster, one key and one user.
+// fixture is a running cache over a database with one cluster, one key and one user.
 type fixture struct {
 	t       *testing.T
 	pool    *pgxpool.Pool
-	book    *Book
+	cache   *Cache
 	changed chan struct{} // capacity 1: a swap has happened
 	tenant  uuid.UUID
 	cluster uuid.UUID
@@ -55,8 +55,8 @@ func setup(t *testing.T, poll time.Duration) *fixture {
 	f.key = scan[uuid.UUID](f, "SELECT queengate.issue_api_key($1, 'k', $2, 'AAAAAAA1', '{read}', p_allowed_cidrs => '{10.0.0.0/8,fd00::/8}')", f.cluster, hash(1))
 	f.user = scan[uuid.UUID](f, "SELECT queengate.create_user($1, 'ann@acme.example')", f.tenant)
 
-	f.book = NewBook(slog.New(slog.DiscardHandler), f.pool, poll)
-	f.book.OnChange(func(old, new *Snapshot) {
+	f.cache = NewCache(slog.New(slog.DiscardHandler), f.pool, poll)
+	f.cache.OnChange(func(old, new *Snapshot) {
 		if old == nil || new == nil {
 			t.Error("a hook was given no snapshot")
 		}
@@ -65,12 +65,12 @@ func setup(t *testing.T, poll time.Duration) *fixture {
 		default:
 		}
 	})
-	if err := f.book.Load(t.Context()); err != nil {
+	if err := f.cache.Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	stopped := make(chan error, 1)
-	go func() { stopped <- f.book.Run(ctx) }()
+	go func() { stopped <- f.cache.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-stopped; err != nil {
@@ -104,7 +104,7 @@ func (f *fixture) await(what string, want func(*Snapshot) bool) time.Duration {
 	start := time.Now()
 	late := time.NewTimer(longest)
 	defer late.Stop()
-	for !want(f.book.Snapshot()) {
+	for !want(f.cache.Snapshot()) {
 		select {
 		case <-f.changed:
 		case <-late.C:
@@ -114,10 +114,10 @@ func (f *fixture) await(what string, want func(*Snapshot) bool) time.Duration {
 	return time.Since(start)
 }
 
-// listening waits for the book's own connection to be subscribed.
+// listening waits for the cache's own connection to be subscribed.
 func (f *fixture) listening() {
 	f.t.Helper()
-	testkit.Eventually(f.t, time.Minute, "the book to listen", func() bool { return scan[int64](f, sqlListeners) != 0 })
+	testkit.Eventually(f.t, time.Minute, "the cache to listen", func() bool { return scan[int64](f, sqlListeners) != 0 })
 }
 
 const sqlListeners = `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
@@ -126,7 +126,7 @@ const sqlListeners = `SELECT count(*) FROM pg_stat_activity WHERE datname = curr
 func TestLoadedSnapshot(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
-	s := f.book.Snapshot()
+	s := f.cache.Snapshot()
 	c := s.ClusterBySlug("acme-main")
 	if c == nil || c != s.ClusterByID(f.cluster) || len(s.Clusters()) != 1 || s.Clusters()[0] != c {
 		t.Fatal("the cluster is not found by slug, by id and in the list alike")
@@ -164,7 +164,7 @@ func TestLoadedSnapshot(t *testing.T) {
 		len(s.RoleOf(f.user, f.cluster)) != 0 || s.Plan("nope") != nil || s.Operator(f.user) {
 		t.Error("something unknown is known")
 	}
-	if s.Plan("pro") == nil || s.Seq() == 0 || f.book.Synced().IsZero() {
+	if s.Plan("pro") == nil || s.Seq() == 0 || f.cache.Synced().IsZero() {
 		t.Error("plans, sequence or time of the load are missing")
 	}
 }
@@ -479,10 +479,10 @@ func TestCatchUpWorksWithoutNotifications(t *testing.T) {
 		var asking sync.WaitGroup
 		for range 20 {
 			asking.Go(func() {
-				if !f.book.CatchUp(ctx, made) {
-					t.Error("the book does not catch up")
-				} else if f.book.Snapshot().KeyByHash([32]byte(hash(10+n))) == nil {
-					t.Error("the book has caught up and does not know the key")
+				if !f.cache.CatchUp(ctx, made) {
+					t.Error("the cache does not catch up")
+				} else if f.cache.Snapshot().KeyByHash([32]byte(hash(10+n))) == nil {
+					t.Error("the cache has caught up and does not know the key")
 				}
 			})
 		}
@@ -492,7 +492,7 @@ func TestCatchUpWorksWithoutNotifications(t *testing.T) {
 		t.Errorf("the database was asked %d times in %v", times, d)
 	}
 	cancel()
-	if f.book.CatchUp(ctx, time.Now()) {
+	if f.cache.CatchUp(ctx, time.Now()) {
 		t.Error("the wait has no bound")
 	}
 }
@@ -502,11 +502,11 @@ func (f *fixture) matchesFreshLoad(after string) {
 	f.t.Helper()
 	seq := scan[int64](f, "SELECT max(seq) FROM queengate.inval_log")
 	f.await("the last change", func(s *Snapshot) bool { return s.Seq() == seq })
-	fresh := NewBook(slog.New(slog.DiscardHandler), f.pool, time.Hour)
+	fresh := NewCache(slog.New(slog.DiscardHandler), f.pool, time.Hour)
 	if err := fresh.Load(f.t.Context()); err != nil {
 		f.t.Fatal(err)
 	}
-	if diff := cmp.Diff(fresh.Snapshot(), f.book.Snapshot(), cmp.AllowUnexported(Snapshot{}), cmp.Comparer(prefixesEqual)); diff != "" {
+	if diff := cmp.Diff(fresh.Snapshot(), f.cache.Snapshot(), cmp.AllowUnexported(Snapshot{}), cmp.Comparer(prefixesEqual)); diff != "" {
 		f.t.Errorf("after %s the followed snapshot differs from a fresh one (-fresh +followed):\n%s", after, diff)
 	}
 }
@@ -549,10 +549,10 @@ func TestUnchangedThingsKeepTheirPointers(t *testing.T) {
 	f.listening()
 	f.exec("SELECT queengate.create_cluster($1, 'other', 'dev', 'eu1')", f.tenant)
 	f.await("the second cluster", func(s *Snapshot) bool { return s.ClusterBySlug("other") != nil })
-	before := f.book.Snapshot()
+	before := f.cache.Snapshot()
 	f.exec("SELECT queengate.set_plan('dev', '{\"max_queues\": 51}')")
 	f.await("the plan edit", func(s *Snapshot) bool { return is(s.ClusterBySlug("other").Limits.MaxQueues, 51) })
-	after := f.book.Snapshot()
+	after := f.cache.Snapshot()
 	if before.ClusterByID(f.cluster) != after.ClusterByID(f.cluster) || before.KeyByID(f.key) != after.KeyByID(f.key) {
 		t.Error("a cluster of another plan, or its key, was composed again")
 	}
@@ -575,15 +575,15 @@ func TestLastSnapshotIsServedDuringAnOutage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	before := f.book.Snapshot()
+	before := f.cache.Snapshot()
 	block(false)
-	testkit.Eventually(t, time.Minute, "the book to notice", f.isAway)
+	testkit.Eventually(t, time.Minute, "the cache to notice", f.isAway)
 	bounded, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
-	if f.book.CatchUp(bounded, time.Now()) || bounded.Err() != nil {
+	if f.cache.CatchUp(bounded, time.Now()) || bounded.Err() != nil {
 		t.Error("to catch up with a database that is away does not fail at once")
 	}
-	if f.book.Snapshot() != before || f.book.Snapshot().ClusterBySlug("acme-main") == nil {
+	if f.cache.Snapshot() != before || f.cache.Snapshot().ClusterBySlug("acme-main") == nil {
 		t.Error("the last snapshot is not in force")
 	}
 	block(true)
@@ -593,7 +593,7 @@ func TestLastSnapshotIsServedDuringAnOutage(t *testing.T) {
 }
 
 func (f *fixture) isAway() bool {
-	return f.book.unavailable.Load()
+	return f.cache.unavailable.Load()
 }
 
 func TestInconsistentLimitsAreLogged(t *testing.T) {
@@ -606,7 +606,7 @@ func TestInconsistentLimitsAreLogged(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	if err := NewBook(slog.New(slog.NewTextHandler(&out, nil)), pool, time.Hour).Load(t.Context()); err != nil {
+	if err := NewCache(slog.New(slog.NewTextHandler(&out, nil)), pool, time.Hour).Load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "cluster=odd") || !strings.Contains(got, "max_batch_items = 100") {
@@ -635,7 +635,7 @@ func TestComposeByHand(t *testing.T) {
 }
 
 // A day of control work at ten thousand clusters with two keys each: what a whole load and one plan edit cost.
-func BenchmarkBook(b *testing.B) {
+func BenchmarkCache(b *testing.B) {
 	pool := pgtest.New(b, migrations.Gateway)
 	ctx := context.Background()
 	if _, err := pool.Exec(ctx, `BEGIN;
@@ -648,18 +648,18 @@ func BenchmarkBook(b *testing.B) {
 		COMMIT`); err != nil {
 		b.Fatal(err)
 	}
-	book := NewBook(slog.New(slog.DiscardHandler), pool, time.Hour)
+	cache := NewCache(slog.New(slog.DiscardHandler), pool, time.Hour)
 	b.Run("whole", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if err := NewBook(quiet, pool, time.Hour).Load(ctx); err != nil {
+			if err := NewCache(quiet, pool, time.Hour).Load(ctx); err != nil {
 				b.Fatal(err)
 			}
 		}
 	})
 	edit := func(sql string) func(*testing.B) {
 		return func(b *testing.B) {
-			if err := book.Load(ctx); err != nil {
+			if err := cache.Load(ctx); err != nil {
 				b.Fatal(err)
 			}
 			b.ReportAllocs()
@@ -669,7 +669,7 @@ func BenchmarkBook(b *testing.B) {
 					b.Fatal(err)
 				}
 				b.StartTimer()
-				if err := book.refresh(ctx); err != nil {
+				if err := cache.refresh(ctx); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -679,7 +679,7 @@ func BenchmarkBook(b *testing.B) {
 	b.Run("one key", edit("UPDATE queengate.api_keys SET name = 'k' WHERE id = (SELECT min(id::text)::uuid FROM queengate.api_keys)"))
 	b.Run("plan of all", edit("UPDATE queengate.plans SET max_queues = 20 WHERE code = 'free'"))
 	file := File{Path: filepath.Join(b.TempDir(), "control.book"), Secret: []byte("s"), Origin: "o"}
-	kept := NewBook(slog.New(slog.DiscardHandler), pool, time.Hour, WithFile(file))
+	kept := NewCache(slog.New(slog.DiscardHandler), pool, time.Hour, WithFile(file))
 	if err := kept.Load(ctx); err != nil {
 		b.Fatal(err)
 	}
@@ -711,7 +711,7 @@ func BenchmarkBook(b *testing.B) {
 	})
 	b.Run("nothing", func(b *testing.B) {
 		for b.Loop() {
-			if err := book.refresh(ctx); err != nil {
+			if err := cache.refresh(ctx); err != nil {
 				b.Fatal(err)
 			}
 		}
