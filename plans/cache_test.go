@@ -614,11 +614,11 @@ func TestInconsistentLimitsAreLogged(t *testing.T) {
 	}
 }
 
-func TestComposeByHand(t *testing.T) {
+func TestNewSnapshotByHand(t *testing.T) {
 	t.Parallel()
 	user := uuid.New()
 	b, a := &Cluster{ID: uuid.New(), Slug: "b"}, &Cluster{ID: uuid.New(), Slug: "a"}
-	s := Compose(Facts{
+	s := NewSnapshot(Contents{
 		Seq: 7, Clusters: []*Cluster{b, a}, Keys: []*Key{{ID: uuid.New(), Hash: [32]byte(hash(1)), Cluster: a}},
 		Grants:  []Grant{{user, a.ID, []Role{RoleViewer}}, {user, b.ID, []Role{RoleAdmin}}},
 		Revoked: []string{"x"}, Operators: []uuid.UUID{user}, Cells: []*Cell{{Slug: "c"}}, Plans: []*Plan{{Code: "p"}},

@@ -112,8 +112,8 @@ type Grant struct {
 	Roles         []Role
 }
 
-// Facts are the contents of a snapshot that is built without a database, as in tests.
-type Facts struct {
+// Contents are the rows of a snapshot that is built without a database, as in tests.
+type Contents struct {
 	Seq       int64
 	Clusters  []*Cluster // with their effective limits
 	Keys      []*Key     // with Hash and Cluster
@@ -126,8 +126,8 @@ type Facts struct {
 	Plans     []*Plan
 }
 
-// Compose returns a snapshot of the facts, which must not be changed afterwards.
-func Compose(f Facts) *Snapshot {
+// NewSnapshot returns a snapshot of the contents, which must not be changed afterwards.
+func NewSnapshot(f Contents) *Snapshot {
 	s := &Snapshot{
 		seq: f.Seq, ordered: slices.Clone(f.Clusters), roles: userGrants{},
 		operators: map[uuid.UUID]bool{}, revoked: map[string]time.Time{}, cells: map[string]*Cell{}, plans: map[string]*Plan{},

@@ -29,10 +29,10 @@ func TestAuditNamesTokensAndUnknownOutcomes(t *testing.T) {
 	entries, p := audit.New(slog.New(slog.DiscardHandler), pool, file), newProvider(t)
 	w := setup(t, options{
 		audit: entries, foreign: p.foreign(),
-		facts: func(w *world) {
+		contents: func(w *world) {
 			issuer := p.issuer(w)
 			issuer.Rules[0].Roles = []plans.Role{plans.RoleAdmin}
-			w.facts.Issuers = []*plans.Issuer{issuer}
+			w.contents.Issuers = []*plans.Issuer{issuer}
 		},
 		broker: func(ctx *fasthttp.RequestCtx) {
 			if _, outcome, failed := strings.Cut(string(ctx.Path()), "/fails-"); failed {

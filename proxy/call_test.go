@@ -78,8 +78,8 @@ func TestWhichRequestsAreRetried(t *testing.T) {
 					answerJSON(conn, "200 OK", `{"messages":[1]}`)
 					return true
 				})
-				w := setup(t, options{address: dying, config: func(c *Config) { c.SlowStart, c.ProbeInterval = -1, time.Hour }, facts: func(w *world) {
-					w.facts.Cells[0].BaseURL = "http://" + dying + ",http://" + healthy
+				w := setup(t, options{address: dying, config: func(c *Config) { c.SlowStart, c.ProbeInterval = -1, time.Hour }, contents: func(w *world) {
+					w.contents.Cells[0].BaseURL = "http://" + dying + ",http://" + healthy
 					w.lives(dying, healthy)
 				}})
 				head := w.head(c.method, c.target)
@@ -152,8 +152,8 @@ func TestABrokerThatTakesNoConnectionIsGivenUp(t *testing.T) {
 		config: func(c *Config) {
 			c.SlowStart, c.ProbeInterval, c.ConnectTime, c.UpstreamTime = -1, time.Hour, 2*time.Second, time.Hour
 		},
-		facts: func(w *world) {
-			w.facts.Cells[0].BaseURL = "http://" + gone + ",http://" + healthy.address
+		contents: func(w *world) {
+			w.contents.Cells[0].BaseURL = "http://" + gone + ",http://" + healthy.address
 			w.lives(gone, healthy.address)
 		},
 	})

@@ -26,10 +26,10 @@ func setupTwoCells(t *testing.T, config func(*Config), second fasthttp.RequestHa
 	t.Helper()
 	b := newScripted(t, second)
 	key, publicID, hash := auth.NewKey("live")
-	w := setup(t, options{config: config, facts: func(w *world) {
+	w := setup(t, options{config: config, contents: func(w *world) {
 		w.other.Cell = "c2"
-		w.facts.Cells = append(w.facts.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
-		w.facts.Keys = append(w.facts.Keys, &plans.Key{ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other, Scopes: plans.ScopeProduce})
+		w.contents.Cells = append(w.contents.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
+		w.contents.Keys = append(w.contents.Keys, &plans.Key{ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other, Scopes: plans.ScopeProduce})
 	}})
 	return twoCells{w, b, strings.NewReplacer("acme.", "zeta.", w.key, key).Replace(w.push(aPush))}
 }
@@ -67,7 +67,7 @@ func TestADeletedCellIsNoLongerProbed(t *testing.T) {
 	t.Parallel()
 	w := setupTwoCells(t, nil, nil)
 	w.awaitCells(map[string]float64{"c1": 1, "c2": 1})
-	w.facts.Cells, w.facts.Clusters, w.facts.Keys = w.facts.Cells[:1], w.facts.Clusters[:1], w.facts.Keys[:1]
+	w.contents.Cells, w.contents.Clusters, w.contents.Keys = w.contents.Cells[:1], w.contents.Clusters[:1], w.contents.Keys[:1]
 	w.publish()
 	w.awaitCells(map[string]float64{"c1": 1})
 	if pools := w.gateway.pools.All(); len(pools) != 1 || !pools[0].Available(upstream.NeedLive) {

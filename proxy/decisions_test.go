@@ -107,11 +107,11 @@ func TestDecisionsOfEveryLimitAreLoggedAndCounted(t *testing.T) {
 				var lines logBook
 				w := setup(t, options{
 					log: &lines,
-					facts: func(w *world) {
+					contents: func(w *world) {
 						k := new(plans.KeyLimits)
 						test.change(&w.cluster.Limits, k)
 						w.cluster.Limits.Modes = map[string]plans.Mode{limit: mode}
-						w.facts.Keys[0].Limits = k
+						w.contents.Keys[0].Limits = k
 					},
 					broker: func(ctx *fasthttp.RequestCtx) {
 						if strings.HasPrefix(string(ctx.Path()), "/internal/") {
@@ -131,7 +131,7 @@ func TestDecisionsOfEveryLimitAreLoggedAndCounted(t *testing.T) {
 				}
 				r := w.ask(test.ask(w))
 				status := test.status
-				want := []string{" msg=request ", " tenant=acme-inc ", " cluster=acme ", " principal=" + w.facts.Keys[0].PublicID}
+				want := []string{" msg=request ", " tenant=acme-inc ", " cluster=acme ", " principal=" + w.contents.Keys[0].PublicID}
 				if mode == plans.Enforce {
 					want = append(want, fmt.Sprintf(" status=%d ", status), " code="+r.code()+" ", " limit="+limit+" ")
 				} else {

@@ -90,9 +90,9 @@ func TestMountStreamsALargeBody(t *testing.T) {
 
 func TestForwardedHeaders(t *testing.T) {
 	t.Parallel()
-	restrictKey := func(w *world) { w.facts.Keys[0].CIDRs = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")} }
+	restrictKey := func(w *world) { w.contents.Keys[0].CIDRs = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")} }
 	log := &logBook{}
-	w := setup(t, options{mounts: []Mount{echoMount}, facts: restrictKey, log: log, config: func(c *Config) { c.TrustedProxies = loopback }})
+	w := setup(t, options{mounts: []Mount{echoMount}, contents: restrictKey, log: log, config: func(c *Config) { c.TrustedProxies = loopback }})
 	for forwarded, want := range map[string]string{
 		"":                             "http 127.0.0.1:0",
 		"junk, 203.0.113.9, 192.0.2.1": "http 192.0.2.1:0",
@@ -114,7 +114,7 @@ func TestForwardedHeaders(t *testing.T) {
 	w.ask(w.push(aPush, "X-Forwarded-For: 192.0.2.1, 203.0.113.9")).want(t, 403)
 	w.ask(w.push(aPush, "X-Forwarded-For: 192.0.2.1, unknown")).want(t, 400)
 
-	direct := setup(t, options{facts: restrictKey})
+	direct := setup(t, options{contents: restrictKey})
 	direct.ask(direct.push(aPush, "X-Forwarded-For: 192.0.2.1")).want(t, 403)
 }
 
@@ -262,7 +262,7 @@ func TestSecurityHeadersAndRedirect(t *testing.T) {
 func TestCORS(t *testing.T) {
 	t.Parallel()
 	const allow, app, zeta = "Access-Control-Allow-Origin", "https://app.example", "https://zeta.example"
-	w := setup(t, options{mounts: []Mount{echoMount}, facts: func(w *world) {
+	w := setup(t, options{mounts: []Mount{echoMount}, contents: func(w *world) {
 		w.cluster.CORSOrigins, w.other.CORSOrigins = []string{app}, []string{zeta}
 	}})
 	preflight := func(host, origin string) reply {
@@ -291,7 +291,7 @@ func TestGzipBodies(t *testing.T) {
 		z.Close()
 		return b.String()
 	}
-	w := setup(t, options{facts: func(w *world) { w.cluster.Limits.MaxBodyBytes = one[int64](50_000) }})
+	w := setup(t, options{contents: func(w *world) { w.cluster.Limits.MaxBodyBytes = one[int64](50_000) }})
 	largest := aPush + strings.Repeat(" ", 50_000-len(aPush))
 	w.ask(w.push(compress(largest), encoding)).want(t, 201)
 	if got := await(t, w.broker.seen); got.body != largest || got.header("Content-Encoding") != "" {

@@ -31,7 +31,7 @@ func TestAFetchBeyondTheParkedLimitReturnsWithoutWaiting(t *testing.T) {
 				<-release
 			}
 			ctx.SetBodyString(`{"entries":[]}`)
-		}, facts: func(w *world) { w.cluster.Limits.MaxParkedPops = one(limit) }})
+		}, contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(limit) }})
 		var waiting []*wireConn
 		for range limit {
 			c := w.dial()
@@ -92,7 +92,7 @@ func TestStateOperationsTakeFromTheKVWriteRate(t *testing.T) {
 		"a cycle without state":       {0.001, []int{10, 0}, 200},
 		"a plan without any KV write": {0, []int{500, 500}, 200},
 	} {
-		w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) { ctx.SetBodyString(`{}`) }, facts: func(w *world) {
+		w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) { ctx.SetBodyString(`{}`) }, contents: func(w *world) {
 			w.cluster.Features = map[string]bool{"streams": true}
 			w.cluster.Limits.KVWritesPerSecond, w.cluster.Limits.KVWritesBurst = one(c.rate), one(10.0)
 		}})

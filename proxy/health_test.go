@@ -17,11 +17,11 @@ func TestHealthKnowsARefusedKeyBeforeTheFirstRequest(t *testing.T) {
 	w := setup(t, options{address: rawBroker(t, func(c net.Conn, r *http.Request, _ string) bool {
 		answerJSON(c, "200 OK", "{}")
 		return true
-	}), facts: func(w *world) {
+	}), contents: func(w *world) {
 		b := newScripted(t, nil)
 		b.wary.Store(true)
 		w.other.Cell = "c2"
-		w.facts.Cells = append(w.facts.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
+		w.contents.Cells = append(w.contents.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
 	}})
 	testkit.Eventually(t, testkit.Patience, "the verdict", func() bool {
 		fact, _ := w.gateway.Health()["brokers"](context.Background())
@@ -31,11 +31,11 @@ func TestHealthKnowsARefusedKeyBeforeTheFirstRequest(t *testing.T) {
 
 func TestHealthCountsOneClusterAsOne(t *testing.T) {
 	t.Parallel()
-	for want, facts := range map[string]func(*world){
-		", 1 cluster":  func(w *world) { w.facts.Clusters = w.facts.Clusters[:1] },
+	for want, contents := range map[string]func(*world){
+		", 1 cluster":  func(w *world) { w.contents.Clusters = w.contents.Clusters[:1] },
 		", 2 clusters": nil,
 	} {
-		w := setup(t, options{facts: facts})
+		w := setup(t, options{contents: contents})
 		if fact, err := w.gateway.Health()["snapshot"](t.Context()); err != nil || !strings.HasSuffix(fact, want) {
 			t.Errorf("got %q, %v; want …%s", fact, err, want)
 		}

@@ -90,7 +90,7 @@ func setupIssuer(t testing.TB, o options) (*world, *provider) {
 	t.Helper()
 	p := newProvider(t)
 	o.foreign = p.foreign()
-	o.facts = func(w *world) { w.facts.Issuers = []*plans.Issuer{p.issuer(w)} }
+	o.contents = func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} }
 	return setup(t, o), p
 }
 
@@ -158,17 +158,17 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 	t.Parallel()
 	change := func(f func(*plans.Issuer)) func(*world, *provider) {
 		return func(w *world, _ *provider) {
-			i := *w.facts.Issuers[0]
+			i := *w.contents.Issuers[0]
 			f(&i)
-			w.facts.Issuers = []*plans.Issuer{&i}
+			w.contents.Issuers = []*plans.Issuer{&i}
 			w.publish()
 		}
 	}
 	cut := func(of func(*plans.Issuer) plans.Cutoff) func(*world, *provider) {
 		return func(w *world, _ *provider) {
-			c := of(w.facts.Issuers[0])
+			c := of(w.contents.Issuers[0])
 			c.Before = time.Now()
-			w.facts.Cutoffs = []plans.Cutoff{c}
+			w.contents.Cutoffs = []plans.Cutoff{c}
 			w.publish()
 		}
 	}
@@ -176,7 +176,7 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 		change func(*world, *provider)
 		status int
 	}{
-		"the issuer is gone":    {func(w *world, _ *provider) { w.facts.Issuers = nil; w.publish() }, 401},
+		"the issuer is gone":    {func(w *world, _ *provider) { w.contents.Issuers = nil; w.publish() }, 401},
 		"its rules are others":  {change(func(i *plans.Issuer) { i.Rules = nil }), 403},
 		"the subject's tokens":  {cut(func(i *plans.Issuer) plans.Cutoff { return plans.Cutoff{Of: i.ID, Subject: "job/7"} }), 401},
 		"the issuer's tokens":   {cut(func(i *plans.Issuer) plans.Cutoff { return plans.Cutoff{Of: i.ID} }), 401},
@@ -189,7 +189,7 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 			p := newProvider(t)
 			foreign := p.foreign()
 			foreign.Refresh = time.Millisecond // due whenever one looks
-			w := setup(t, options{address: address, foreign: foreign, facts: func(w *world) { w.facts.Issuers = []*plans.Issuer{p.issuer(w)} }})
+			w := setup(t, options{address: address, foreign: foreign, contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} }})
 			conn := w.dial()
 			conn.send(strings.Replace(w.head("GET", waiting), w.key, p.token("orders"), 1))
 			await(t, parked)
@@ -206,12 +206,12 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 		address, parked, release := releasing(t)
 		p := newProvider(t)
 		w := setup(t, options{
-			address: address, foreign: p.foreign(), facts: func(w *world) { w.facts.Issuers = []*plans.Issuer{p.issuer(w)} },
+			address: address, foreign: p.foreign(), contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} },
 		})
 		conn := w.dial()
 		conn.send(strings.Replace(w.head("GET", waiting), w.key, p.token("orders"), 1))
 		await(t, parked)
-		w.facts.Cutoffs = []plans.Cutoff{{Of: w.facts.Issuers[0].ID, Subject: "job/8", Before: time.Now()}}
+		w.contents.Cutoffs = []plans.Cutoff{{Of: w.contents.Issuers[0].ID, Subject: "job/8", Before: time.Now()}}
 		w.publish()
 		change(func(i *plans.Issuer) { i.Rules = append(i.Rules, plans.ClaimRule{Claim: []string{"x"}, Value: "y"}) })(w, p)
 		release <- struct{}{}
@@ -229,11 +229,11 @@ func TestARevocationEndsThePollsOfOurTokens(t *testing.T) {
 		change func(*world)
 		status int
 	}{
-		"the user's tokens": {nil, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: w.user, Before: time.Now()}} }, 401},
-		"the session":       {jwt.MapClaims{"sid": "s"}, func(w *world) { w.facts.Revoked = []string{"s"} }, 401},
+		"the user's tokens": {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: w.user, Before: time.Now()}} }, 401},
+		"the session":       {jwt.MapClaims{"sid": "s"}, func(w *world) { w.contents.Revoked = []string{"s"} }, 401},
 		"stated roles": {jwt.MapClaims{"roles": []string{"consumer"}}, func(w *world) {
-			w.facts.Grants = nil
-			w.facts.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: w.user, Before: time.Now()}}
+			w.contents.Grants = nil
+			w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: w.user, Before: time.Now()}}
 		}, 403},
 	} {
 		t.Run(rule, func(t *testing.T) {

@@ -29,7 +29,7 @@ func clientRoutes() (routes []*wire.Route) {
 func entitledBy(scopes plans.Scope, c *plans.Cluster, r *wire.Route) *wire.Error {
 	k := &plans.Key{ID: uuid.New(), Cluster: c, Scopes: scopes}
 	ex := exchange{route: r}
-	return ex.authorize(plans.Compose(plans.Facts{}), &auth.Principal{Key: k}, c)
+	return ex.authorize(plans.NewSnapshot(plans.Contents{}), &auth.Principal{Key: k}, c)
 }
 
 const everyScope = plans.ScopeProduce | plans.ScopeConsume | plans.ScopeAdmin | plans.ScopeRead
@@ -163,7 +163,7 @@ func TestStatesOverTheWire(t *testing.T) {
 	for _, s := range everyStatus {
 		t.Run(s.String(), func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: func(w *world) { w.cluster.Status = s }, broker: answering("1")})
+			w := setup(t, options{contents: func(w *world) { w.cluster.Status = s }, broker: answering("1")})
 			for _, a := range asks {
 				want := codeOf(quota.AskLife(s, a.flow))
 				if a.ins {
@@ -209,10 +209,10 @@ func TestClusterStateIsHiddenBeforeAuthentication(t *testing.T) {
 	t.Parallel()
 	answers := map[string]map[string]bool{}
 	for _, s := range append(everyStatus, plans.Status(200)) {
-		w := setup(t, options{facts: func(w *world) {
+		w := setup(t, options{contents: func(w *world) {
 			w.other.Status = s
 			if s == plans.Status(200) {
-				w.facts.Clusters = w.facts.Clusters[:1] // there is no such cluster
+				w.contents.Clusters = w.contents.Clusters[:1] // there is no such cluster
 			}
 		}})
 		for name, key := range map[string]string{"nobody": "", "a wrong key": "qk_live_wrong"} {

@@ -34,10 +34,10 @@ func TestAKeysLimitIsItsOwn(t *testing.T) {
 	t.Parallel()
 	sibling, publicID, hash := auth.NewKey("live")
 	w := setup(t, options{
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(1000.0), one(2000.0)
-			w.facts.Keys[0].Limits = &plans.KeyLimits{RequestsPerSecond: one(0.001), RequestsBurst: one(3.0)}
-			w.facts.Keys = append(w.facts.Keys, &plans.Key{
+			w.contents.Keys[0].Limits = &plans.KeyLimits{RequestsPerSecond: one(0.001), RequestsBurst: one(3.0)}
+			w.contents.Keys = append(w.contents.Keys, &plans.Key{
 				ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.cluster, Scopes: plans.ScopeProduce,
 			})
 		},
@@ -70,7 +70,7 @@ func TestAKeysLimitIsItsOwn(t *testing.T) {
 func TestConsumersWaitForTheRateOfDeliveries(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(0.001), one(4.0)
 			w.cluster.Limits.DeliveryPerSecond, w.cluster.Limits.DeliveryBurst = one(0.001), one(6.0)
 		},
@@ -124,7 +124,7 @@ func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
 		w := setup(t, options{
 			address: address,
 			fleet:   &quota.FleetOptions{Redis: server.Options(), Leases: true, Prefix: "polls", Budget: testkit.Patience},
-			facts: func(w *world) {
+			contents: func(w *world) {
 				w.cluster.ID = id
 				w.cluster.Limits.MaxParkedPops = one(int64(100))
 			},

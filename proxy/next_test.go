@@ -131,11 +131,11 @@ func TestARefusedPopDoesNotReachTheBroker(t *testing.T) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(1.0)
 		},
 		"no slot":  func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(0)) },
-		"producer": func(w *world) { w.facts.Keys[0].Scopes = plans.ScopeProduce },
+		"producer": func(w *world) { w.contents.Keys[0].Scopes = plans.ScopeProduce },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: change, broker: brokerWithNext(bothFilled, nil)})
+			w := setup(t, options{contents: change, broker: brokerWithNext(bothFilled, nil)})
 			body := transactionOf(1, 0)
 			r := w.ask(w.head("POST", "/api/v1/transaction"+nextQuery, "Content-Length: "+strconv.Itoa(len(body))) + body)
 			if r.StatusCode != 200 || r.body != ackResult {
@@ -160,7 +160,7 @@ func TestThePlanBoundsLeases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: func(w *world) { w.cluster.Limits = tt.limits }, broker: brokerWithNext(bothEmpty, responding(200, aBatch))})
+			w := setup(t, options{contents: func(w *world) { w.cluster.Limits = tt.limits }, broker: brokerWithNext(bothEmpty, responding(200, aBatch))})
 			w.ask(w.head("GET", waiting+"&leases=90"))
 			w.ask(strings.Replace(w.ackWithNext(), nextQuery, nextQuery+"&leases=90", 1))
 			for _, request := range []string{"the pop", "the ack", "the poll after the ack"} {
@@ -179,7 +179,7 @@ func TestAnAckWaitsAsAPoll(t *testing.T) {
 		want string
 	}{
 		"the gateway drains": {func(w *world) { w.stop() }, bothEmpty},
-		"the key is revoked": {func(w *world) { w.facts.Keys = nil; w.publish() }, ackResult},
+		"the key is revoked": {func(w *world) { w.contents.Keys = nil; w.publish() }, ackResult},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -211,7 +211,7 @@ func TestThePollThatABrokerStartsIsAPollLikeAnyOther(t *testing.T) {
 		"messages arrive":    {func(_ *world, c net.Conn) { _, _ = io.WriteString(c, batch) }, bothFilled, 0},
 		"the broker is lost": {func(_ *world, c net.Conn) { c.Close() }, bothFilled, 1},
 		"the gateway drains": {func(w *world, _ net.Conn) { w.stop() }, bothEmpty, 0},
-		"the key is revoked": {func(w *world, _ net.Conn) { w.facts.Keys = nil; w.publish() }, ackResult, 0},
+		"the key is revoked": {func(w *world, _ net.Conn) { w.contents.Keys = nil; w.publish() }, ackResult, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -250,7 +250,7 @@ func TestRedisChargesAnAckAndItsPopAsTwoRequests(t *testing.T) {
 	w := setup(t, options{
 		broker: brokerWithNext(bothFilled, nil),
 		fleet:  &quota.FleetOptions{Redis: redistest.New(t).Options(), Prefix: "next", Budget: testkit.Patience},
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(3.0)
 		},
 	})

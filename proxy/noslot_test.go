@@ -42,7 +42,7 @@ func TestIdlePollsWithoutASlotShareOnePop(t *testing.T) {
 func TestAnAckGetsAReadyBatchWithoutASlot(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
+		contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
 		broker: brokerWithNext(bothFilled, func(ctx *fasthttp.RequestCtx) {
 			_, _ = ctx.Conn().Read(make([]byte, 1)) // until the gateway gives the poll up
 		}),
@@ -57,7 +57,7 @@ func TestAnAckGetsAReadyBatchWithoutASlot(t *testing.T) {
 func TestAPollWithoutASlotIsRefusedIfItsBrokerFails(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
+		contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
 		broker: func(ctx *fasthttp.RequestCtx) {
 			if ctx.SetStatusCode(500); ctx.QueryArgs().GetBool("wait") {
 				_, _ = ctx.Conn().Read(make([]byte, 1)) // until the gateway gives the poll up

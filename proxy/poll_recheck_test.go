@@ -42,21 +42,21 @@ func TestAChangeEndsThePollsItWouldRefuse(t *testing.T) {
 		status int
 		code   string
 	}{
-		"a revoked key":      {false, func(w *world) { w.facts.Keys = nil; w.publish() }, 401, "unauthorized"},
+		"a revoked key":      {false, func(w *world) { w.contents.Keys = nil; w.publish() }, 401, "unauthorized"},
 		"an expired key":     {false, func(w *world) { w.change(func(_ *plans.Cluster, k *plans.Key) { k.ExpiresAt = time.Now() }) }, 401, "key_expired"},
 		"a lost scope":       {false, func(w *world) { w.change(func(_ *plans.Cluster, k *plans.Key) { k.Scopes = plans.ScopeProduce }) }, 403, "forbidden"},
 		"a suspended one":    {false, status(plans.Suspended), 403, "cluster_suspended"},
 		"a deleted one":      {false, status(plans.Deleting), 403, "cluster_suspended"},
 		"a paused one":       {false, status(plans.Paused), 429, "rate_limited"},
-		"a cluster gone":     {false, func(w *world) { w.facts.Clusters, w.facts.Keys = w.facts.Clusters[1:], nil; w.publish() }, 401, "unauthorized"},
+		"a cluster gone":     {false, func(w *world) { w.contents.Clusters, w.contents.Keys = w.contents.Clusters[1:], nil; w.publish() }, 401, "unauthorized"},
 		"a token, suspended": {true, status(plans.Suspended), 403, "cluster_suspended"},
-		"a token, gone":      {true, func(w *world) { w.facts.Clusters = w.facts.Clusters[1:]; w.publish() }, 421, "cluster_unknown"},
-		"a revoked token":    {true, func(w *world) { w.facts.Revoked = []string{"t"}; w.publish() }, 401, "unauthorized"},
+		"a token, gone":      {true, func(w *world) { w.contents.Clusters = w.contents.Clusters[1:]; w.publish() }, 421, "cluster_unknown"},
+		"a revoked token":    {true, func(w *world) { w.contents.Revoked = []string{"t"}; w.publish() }, 401, "unauthorized"},
 		"a lost role": {true, func(w *world) {
-			w.facts.Grants = []plans.Grant{{User: w.user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleViewer}}}
+			w.contents.Grants = []plans.Grant{{User: w.user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleViewer}}}
 			w.publish()
 		}, 403, "forbidden"},
-		"no role at all": {true, func(w *world) { w.facts.Grants = nil; w.publish() }, 403, "forbidden"},
+		"no role at all": {true, func(w *world) { w.contents.Grants = nil; w.publish() }, 403, "forbidden"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -155,8 +155,8 @@ func TestOtherChangesLeaveAPollAlone(t *testing.T) {
 	}
 	zeta := *w.other
 	zeta.Status = plans.Suspended
-	w.facts.Clusters = []*plans.Cluster{w.facts.Clusters[0], &zeta}
-	w.facts.Revoked = []string{"another"}
+	w.contents.Clusters = []*plans.Cluster{w.contents.Clusters[0], &zeta}
+	w.contents.Revoked = []string{"another"}
 	w.publish()
 	w.change(func(c *plans.Cluster, _ *plans.Key) { c.Limits.MaxQueues = one(int64(3)) })
 	w.change(func(c *plans.Cluster, _ *plans.Key) { c.Status = plans.PushBlocked })
@@ -175,7 +175,7 @@ func TestParkingRechecksTheLatestSnapshot(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})
 	c := w.parkable(0)
-	w.facts.Keys = nil
+	w.contents.Keys = nil
 	w.publish()
 	p := w.gateway.park(c, time.Now().Add(time.Minute))
 	defer w.gateway.parked.Remove(p)
@@ -190,7 +190,7 @@ func (w *world) parkable(i int) *clientConn {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	k := w.facts.Keys[i]
+	k := w.contents.Keys[i]
 	return &clientConn{Conn: new(edge.Conn), gateway: w.gateway, ex: exchange{
 		cluster: k.Cluster, principal: auth.Principal{Key: k}, route: route,
 		headers: edge.Headers{Host: []byte(k.Cluster.Slug + ".example.com"), Authorization: []byte(w.key)},
@@ -200,12 +200,12 @@ func (w *world) parkable(i int) *clientConn {
 // BenchmarkRecheck measures a swap of the snapshot with many parked polls.
 func BenchmarkRecheck(b *testing.B) {
 	const polls = 10_000
-	w := setup(b, options{facts: func(w *world) {
+	w := setup(b, options{contents: func(w *world) {
 		for i := range 100 {
 			c := *w.other
 			c.ID, c.Slug = uuid.New(), fmt.Sprintf("c%d", i)
-			w.facts.Clusters = append(w.facts.Clusters, &c)
-			w.facts.Keys = append(w.facts.Keys, &plans.Key{ID: uuid.New(), Cluster: &c, Scopes: plans.ScopeConsume, Hash: [32]byte{byte(i), 1}})
+			w.contents.Clusters = append(w.contents.Clusters, &c)
+			w.contents.Keys = append(w.contents.Keys, &plans.Key{ID: uuid.New(), Cluster: &c, Scopes: plans.ScopeConsume, Hash: [32]byte{byte(i), 1}})
 		}
 	}})
 	for i := range polls {

@@ -47,7 +47,7 @@ func TestAClientThatHangsUpGivesItsPollUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			address, parked, ended := parking(t)
-			w := setup(t, options{address: address, facts: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) }})
+			w := setup(t, options{address: address, contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) }})
 			dial := w.dial
 			if name == "tls" {
 				dial = w.dialTLS
@@ -311,9 +311,9 @@ func TestRefusalOfAPollIsDelayed(t *testing.T) {
 	const hold = 200 * time.Millisecond
 	address, parked, _ := parking(t)
 	w := setup(t, options{
-		address: address,
-		config:  func(c *Config) { c.RefusalHold = hold },
-		facts:   func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
+		address:  address,
+		config:   func(c *Config) { c.RefusalHold = hold },
+		contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
 	})
 	c := w.dial()
 	c.send(w.head("GET", waiting))
@@ -338,9 +338,9 @@ func TestOtherRefusalsAreNotDelayed(t *testing.T) {
 	t.Parallel()
 	address, parked, _ := parking(t)
 	w := setup(t, options{
-		address: address,
-		config:  func(c *Config) { c.RefusalHold, c.MaxHeldRefusals = time.Hour, 1 },
-		facts:   func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
+		address:  address,
+		config:   func(c *Config) { c.RefusalHold, c.MaxHeldRefusals = time.Hour, 1 },
+		contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) },
 	})
 	c := w.dial()
 	c.send(w.head("GET", waiting))
@@ -368,7 +368,7 @@ func TestDelayedRefusalReducesRetryAfter(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
 		config: func(c *Config) { c.RefusalHold = 1100 * time.Millisecond },
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.02), one(1.0)
 		},
 	})
@@ -454,7 +454,7 @@ func TestAPopNeverEndsInA5xxForItsCell(t *testing.T) {
 			probed(w, func(p *upstream.Pool) bool { return p.Available(upstream.NeedLive) })
 		}, "broker_unavailable"},
 		"the cell is unknown": {func(w *world) {
-			w.facts.Cells = nil
+			w.contents.Cells = nil
 			w.publish()
 		}, "broker_unavailable"},
 		"the database went away a moment ago": {says(503, `{"error":"x","code":"database_unavailable","outcome":"none"}`), "database_unavailable"},
@@ -491,7 +491,7 @@ func TestAPopNeverEndsInA5xxForItsCell(t *testing.T) {
 func TestPopsOfAnUnavailableCellAreCharged(t *testing.T) {
 	t.Parallel()
 	for name, ail := range map[string]func(w *world){
-		"the cell is unknown": func(w *world) { w.facts.Cells = nil },
+		"the cell is unknown": func(w *world) { w.contents.Cells = nil },
 		"a broker's 503": func(w *world) {
 			h := fasthttp.RequestHandler(func(ctx *fasthttp.RequestCtx) {
 				ctx.SetStatusCode(503)
@@ -502,7 +502,7 @@ func TestPopsOfAnUnavailableCellAreCharged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: func(w *world) {
+			w := setup(t, options{contents: func(w *world) {
 				w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(2.0)
 				ail(w)
 			}})

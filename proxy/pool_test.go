@@ -63,7 +63,7 @@ func crew(t *testing.T, n int, config func(*Config), broker fasthttp.RequestHand
 				config(c)
 			}
 		},
-		facts: func(w *world) { w.facts.Cells[0].BaseURL = strings.Join(urls, ",") },
+		contents: func(w *world) { w.contents.Cells[0].BaseURL = strings.Join(urls, ",") },
 	})
 	p, err := w.gateway.pools.Get(w.gateway.cache.Snapshot(), "c1")
 	if err != nil {
@@ -100,9 +100,9 @@ func TestACellsBrokersFollowTheSnapshot(t *testing.T) {
 	t.Parallel()
 	w, brokers := crew(t, 2, nil, nil)
 	only := func(b *scripted) {
-		cell := *w.facts.Cells[0]
+		cell := *w.contents.Cells[0]
 		cell.BaseURL = "http://" + b.address
-		w.facts.Cells[0] = &cell
+		w.contents.Cells[0] = &cell
 		w.publish()
 	}
 	for _, b := range []*scripted{brokers[1], brokers[0]} {
@@ -153,10 +153,10 @@ func TestAHeldPollGoesToABrokerThatIsNew(t *testing.T) {
 	t.Parallel()
 	w, brokers := crew(t, 2, nil, func(ctx *fasthttp.RequestCtx) { ctx.SetBodyString(`{"messages":[]}`) })
 	brokers[0].unready.Store(true)
-	cell := *w.facts.Cells[0]
+	cell := *w.contents.Cells[0]
 	both := cell.BaseURL
 	cell.BaseURL = "http://" + brokers[0].address
-	w.facts.Cells[0] = &cell
+	w.contents.Cells[0] = &cell
 	w.publish()
 	testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !w.standingOf(brokers[0].address).Available(upstream.NeedReady) })
 	c := w.dial()
@@ -164,7 +164,7 @@ func TestAHeldPollGoesToABrokerThatIsNew(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "the poll", func() bool { return w.slots() == 1 })
 	again := cell
 	again.BaseURL = both
-	w.facts.Cells[0] = &again
+	w.contents.Cells[0] = &again
 	w.publish()
 	if r := c.read(); r.StatusCode != 200 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)

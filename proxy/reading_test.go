@@ -26,7 +26,7 @@ const aFetch = `{"entries":[{"queue":"q","offset":7}],"maxWaitMs":30000}`
 func TestDiscoveryPopsAreForwarded(t *testing.T) {
 	t.Parallel()
 	address, parked, ended := parking(t)
-	w := setup(t, options{address: address, facts: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) }})
+	w := setup(t, options{address: address, contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(1)) }})
 	c := w.dial()
 	c.send(w.head("GET", "/api/v1/pop?task=%6Dail&namespace=shop&x=y&wait=true&timeout=20000&conflation=true&consumerGroup=g"))
 	target := await(t, parked)
@@ -64,7 +64,7 @@ func TestFetchIsForwardedAndDebited(t *testing.T) {
 		ctx.Response.Header.Set(wire.HeaderDelivered, "5")
 		ctx.SetContentType("application/json")
 		ctx.SetBodyString(`{"entries":[]}`)
-	}, facts: func(w *world) {
+	}, contents: func(w *world) {
 		w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(0.01), one(5.0)
 	}})
 	for _, target := range []string{"/api/v1/fetch", "/api/v1/partitions/changed"} {

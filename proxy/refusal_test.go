@@ -48,7 +48,7 @@ func TestEveryKindOfRefusalIsDelayedBeyondItsBudget(t *testing.T) {
 	limit := func(set func(*plans.Limits)) func(*world) { return func(w *world) { set(&w.cluster.Limits) } }
 	push := func(w *world) string { return w.push(aPush) }
 	for name, c := range map[string]struct {
-		facts     func(*world)
+		contents  func(*world)
 		request   func(*world) string
 		status    int
 		byAddress bool
@@ -71,7 +71,7 @@ func TestEveryKindOfRefusalIsDelayedBeyondItsBudget(t *testing.T) {
 				hold = time.Second // their Retry-After allows only whole seconds
 			}
 			w := setup(t, options{
-				config: holding(hold), facts: c.facts, mounts: []Mount{{Prefix: "/mounted/", Handler: http.NotFoundHandler()}},
+				config: holding(hold), contents: c.contents, mounts: []Mount{{Prefix: "/mounted/", Handler: http.NotFoundHandler()}},
 				broker: func(ctx *fasthttp.RequestCtx) {
 					httpkit.WriteError(ctx, &wire.Error{Code: wire.BrokerOverloaded, RetryAfter: 3 * time.Second}, "id")
 				},
@@ -150,7 +150,7 @@ func TestADelayAddsNothingToTheRetryAfterHeader(t *testing.T) {
 
 func TestAnSDKIsDelayedOnlyBriefly(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{config: holding(time.Second), facts: func(w *world) { w.cluster.Status = plans.Paused }})
+	w := setup(t, options{config: holding(time.Second), contents: func(w *world) { w.cluster.Status = plans.Paused }})
 	w.spendBudget()
 	for _, agent := range []string{"billing/1.4 queengate-go/v0.8.0", "queengate-python/0.8.0", "queengate-typescript"} {
 		if r := w.ask(w.push(aPush, "User-Agent: "+agent)); r.StatusCode != 429 || r.delay() != maxSDKDelay {
@@ -173,8 +173,8 @@ func TestAFleetThatStartsTogetherIsNotDelayed(t *testing.T) {
 func TestAHeldRefusalBlocksNothingElse(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		config: func(c *Config) { c.RefusalHold, c.MaxHeldRefusals = time.Hour, 1 },
-		facts:  func(w *world) { w.cluster.Limits.MaxPayloadBytes = one(int64(100)) },
+		config:   func(c *Config) { c.RefusalHold, c.MaxHeldRefusals = time.Hour, 1 },
+		contents: func(w *world) { w.cluster.Limits.MaxPayloadBytes = one(int64(100)) },
 	})
 	w.spendBudget()
 	tooLarge := w.push(`{"items":[{"queue":"q","payload":"` + strings.Repeat("x", 1<<20) + `"}]}`)
@@ -201,7 +201,7 @@ func TestAHeldRefusalBlocksNothingElse(t *testing.T) {
 func TestARefusalThatAShutdownReleasesHasATrueRetryAfter(t *testing.T) {
 	t.Parallel()
 	const wait = 1000 * time.Hour // longer than the delay, of which the shutdown leaves hours
-	for name, facts := range map[string]func(*world){
+	for name, contents := range map[string]func(*world){
 		"broker": nil,
 		"gateway": func(w *world) {
 			w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(1/wait.Seconds()), one(1.0)
@@ -209,7 +209,7 @@ func TestARefusalThatAShutdownReleasesHasATrueRetryAfter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{config: holding(time.Hour), facts: facts, broker: func(ctx *fasthttp.RequestCtx) {
+			w := setup(t, options{config: holding(time.Hour), contents: contents, broker: func(ctx *fasthttp.RequestCtx) {
 				if name == "gateway" {
 					ctx.SetStatusCode(201)
 					return
@@ -250,7 +250,7 @@ func TestARefusalThatAShutdownReleasesHasATrueRetryAfter(t *testing.T) {
 
 func TestAFloodKeepsItsConnection(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{config: holding(time.Millisecond), facts: func(w *world) { w.cluster.Status = plans.Paused }})
+	w := setup(t, options{config: holding(time.Millisecond), contents: func(w *world) { w.cluster.Status = plans.Paused }})
 	w.spendBudget()
 	c := w.dial()
 	for _, size := range []int{100, 100_000, 100} {

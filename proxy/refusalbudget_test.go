@@ -22,23 +22,23 @@ func TestSmallRefusalsWithinTheRequestRateAreNeverDelayed(t *testing.T) {
 	push := func(w *world) string { return w.push(aPush) }
 	withToken := func(w *world) string { return strings.Replace(push(w), w.key, w.token(w.cluster.ID), 1) }
 	for name, c := range map[string]struct {
-		facts   func(*world)
-		request func(*world) string
-		status  int
+		contents func(*world)
+		request  func(*world) string
+		status   int
 	}{
 		"payload":               {func(w *world) { w.cluster.Limits.MaxPayloadBytes = one(int64(1)) }, push, 413},
 		"a closed connection":   {func(w *world) { w.cluster.Limits.MaxBodyBytes = one(int64(1)) }, push, 413},
 		"suspended":             {func(w *world) { w.cluster.Status = plans.Suspended }, push, 403},
 		"suspended, with a JWT": {func(w *world) { w.cluster.Status = plans.Suspended }, withToken, 403},
-		"a JWT's role":          {func(w *world) { w.facts.Grants[0].Roles = []plans.Role{plans.RoleViewer} }, withToken, 403},
+		"a JWT's role":          {func(w *world) { w.contents.Grants[0].Roles = []plans.Role{plans.RoleViewer} }, withToken, 403},
 		"unknown route":         {func(*world) {}, func(w *world) string { return w.head("GET", "/api/v1/absent") }, 404},
 		"invalid query":         {func(*world) {}, func(w *world) string { return w.head("GET", "/api/v1/pop/queue/q?batch=x") }, 400},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{config: holding(time.Millisecond), facts: func(w *world) {
+			w := setup(t, options{config: holding(time.Millisecond), contents: func(w *world) {
 				requestRate(10)(w)
-				c.facts(w)
+				c.contents(w)
 			}})
 			w.spendBudget()
 			w.spendAddressBudget()
@@ -53,7 +53,7 @@ func TestSmallRefusalsWithinTheRequestRateAreNeverDelayed(t *testing.T) {
 
 func TestLargeRefusalsAndThoseBeyondTheRequestRateAreDelayed(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{config: holding(time.Second), facts: func(w *world) {
+	w := setup(t, options{config: holding(time.Second), contents: func(w *world) {
 		w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(1e-6), one(5.0)
 	}})
 	w.spendBudget()
@@ -73,7 +73,7 @@ func TestLargeRefusalsAndThoseBeyondTheRequestRateAreDelayed(t *testing.T) {
 func TestAConnectionIsChargedToTheBudget(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		facts          func(*world)
+		contents       func(*world)
 		opened, closes bool
 		units          int
 	}{
@@ -86,7 +86,7 @@ func TestAConnectionIsChargedToTheBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{config: holding(time.Second), facts: c.facts})
+			w := setup(t, options{config: holding(time.Second), contents: c.contents})
 			gate := w.gateway.gate
 			// The budget is read at the time at which it was spent, so nothing has been refilled.
 			at := time.Now()
@@ -142,8 +142,8 @@ func TestOneClientsErrorsDoNotDelayOthersAtItsAddress(t *testing.T) {
 
 func TestAnInvalidCredentialDoesNotSpendAClustersBudget(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{config: holding(time.Millisecond), facts: func(w *world) {
-		w.facts.Keys[0].ExpiresAt = time.Now().Add(-time.Hour)
+	w := setup(t, options{config: holding(time.Millisecond), contents: func(w *world) {
+		w.contents.Keys[0].ExpiresAt = time.Now().Add(-time.Hour)
 	}})
 	w.spendBudget()
 	for _, credential := range []string{w.key, w.token(w.other.ID), w.token(w.cluster.ID) + "x"} {

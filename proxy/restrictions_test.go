@@ -128,10 +128,10 @@ func TestRestrictedCredentialsOnEveryRoute(t *testing.T) {
 	w.enableFeatures()
 	key, token := w.key, p.token("orders")
 	restrictTo := func(only *wire.Restriction) {
-		cluster, k, issuer := *w.cluster, *w.facts.Keys[0], p.issuer(w)
-		cluster.ID, w.facts.Clusters = uuid.New(), []*plans.Cluster{&cluster} // a cluster with many refused bodies is throttled
+		cluster, k, issuer := *w.cluster, *w.contents.Keys[0], p.issuer(w)
+		cluster.ID, w.contents.Clusters = uuid.New(), []*plans.Cluster{&cluster} // a cluster with many refused bodies is throttled
 		k.Cluster, k.Scopes, k.Only, issuer.Rules[0].Only = &cluster, allButAdmin, only, only
-		w.facts.Keys, w.facts.Issuers = []*plans.Key{&k}, []*plans.Issuer{issuer}
+		w.contents.Keys, w.contents.Issuers = []*plans.Key{&k}, []*plans.Issuer{issuer}
 		w.publish()
 	}
 	parameter, placeholder := regexp.MustCompile(`:\w+`), regexp.MustCompile(`\{[A-Z]\}`)
@@ -170,10 +170,10 @@ func TestRestrictedCredentialsOnEveryRoute(t *testing.T) {
 
 func TestRestrictedKeyNeedsItsScopeAndPaysNothingForRefusals(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{broker: respondOK, facts: func(w *world) {
+	w := setup(t, options{broker: respondOK, contents: func(w *world) {
 		w.enableFeatures()
 		w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = new(0.001), new(2.0)
-		w.facts.Keys[0].Scopes, w.facts.Keys[0].Only = plans.ScopeProduce, teamOnly
+		w.contents.Keys[0].Scopes, w.contents.Keys[0].Only = plans.ScopeProduce, teamOnly
 	}})
 	w.wantForbidden("GET", "/api/v1/pop/queue/in.a")
 	w.wantForbidden("GET", "/api/v1/resources/queues/out/depth")
@@ -197,7 +197,7 @@ func TestRestrictedRulesAddUp(t *testing.T) {
 		rule(plans.ScopeProduce, &wire.Restriction{Produce: []string{"other"}, Consume: []string{"secret"}, KV: []string{"other"}}),
 		rule(allButAdmin, nil, "another-cluster"),
 	}
-	w.facts.Issuers, w.key = []*plans.Issuer{issuer}, p.token("orders")
+	w.contents.Issuers, w.key = []*plans.Issuer{issuer}, p.token("orders")
 	w.publish()
 
 	w.wantForwarded("POST", `/api/v1/push {"items":[{"queue":"other","payload":1}]}`)
@@ -234,10 +234,10 @@ func TestRestrictingARuleEndsOnlyForbiddenPolls(t *testing.T) {
 		return c
 	}
 	restrictTo := func(queues ...string) {
-		issuer := *w.facts.Issuers[0]
+		issuer := *w.contents.Issuers[0]
 		issuer.Rules = slices.Clone(issuer.Rules)
 		issuer.Rules[0].Only = &wire.Restriction{Consume: queues}
-		w.facts.Issuers = []*plans.Issuer{&issuer}
+		w.contents.Issuers = []*plans.Issuer{&issuer}
 		w.publish()
 	}
 	wantStatus := func(c *wireConn, status int) {

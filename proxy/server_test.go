@@ -113,7 +113,7 @@ func TestASlowReaderDoesNotHoldMemory(t *testing.T) {
 func TestAPollsRefusalByThePlanHoldsNoSlot(t *testing.T) {
 	t.Parallel()
 	address, parked, _ := parking(t)
-	w := setup(t, options{address: address, facts: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(2)) }})
+	w := setup(t, options{address: address, contents: func(w *world) { w.cluster.Limits.MaxParkedPops = one(int64(2)) }})
 	for range 2 {
 		w.dial().send(w.head("GET", waiting))
 		await(t, parked)

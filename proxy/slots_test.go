@@ -114,11 +114,11 @@ func TestAFullGatewayLetsAcksGoFirstThenPops(t *testing.T) {
 func TestAFullGatewayServesClustersByThePlansRates(t *testing.T) {
 	t.Parallel()
 	otherKey, publicID, hash := "", "", [32]byte{}
-	w := setupOne(t, options{facts: func(w *world) {
+	w := setupOne(t, options{contents: func(w *world) {
 		w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.Modes = one(100.0), map[string]plans.Mode{plans.LimitRequests: plans.Shadow}
 		w.other.Limits.RequestsPerSecond = one(300.0)
 		otherKey, publicID, hash = auth.NewKey("live")
-		w.facts.Keys = append(w.facts.Keys, &plans.Key{ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other, Scopes: plans.ScopeProduce})
+		w.contents.Keys = append(w.contents.Keys, &plans.Key{ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other, Scopes: plans.ScopeProduce})
 	}})
 	theirs := strings.NewReplacer("acme.", "zeta.", w.key, otherKey).Replace(w.push(aPush))
 	first := w.dial()
@@ -151,7 +151,7 @@ func TestSlotTimeoutHasOutcomeNone(t *testing.T) {
 	t.Parallel()
 	w := setupOne(t, options{
 		config: func(c *Config) { c.SlotWait = 50 * time.Millisecond },
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(2.0)
 		},
 	})

@@ -30,7 +30,7 @@ func behindSocket(t *testing.T, handler fasthttp.RequestHandler) (*world, *scrip
 		t.Fatal(err)
 	}
 	b := scriptedOn(t, ln, handler)
-	w := setup(t, options{address: b.address, facts: func(w *world) { w.facts.Cells[0].BaseURL = "unix:" + path }})
+	w := setup(t, options{address: b.address, contents: func(w *world) { w.contents.Cells[0].BaseURL = "unix:" + path }})
 	return w, b
 }
 

@@ -12,7 +12,7 @@ const delayedGauge = "queengate_quota_delayed_requests"
 
 // delayedPush returns a gateway and the connection of a push that would wait there for 24 seconds.
 func delayedPush(t *testing.T) (*world, *wireConn) {
-	w := setup(t, options{facts: func(w *world) {
+	w := setup(t, options{contents: func(w *world) {
 		l := &w.cluster.Limits
 		l.RequestsPerSecond, l.RequestsBurst, l.MaxDelayMillis = one(1.0/24), one(1.0), one(int64(25_000))
 	}})
@@ -88,7 +88,7 @@ func TestA403StaysA403(t *testing.T) {
 		"push_blocked":   func(c *plans.Cluster) { c.Status = plans.PushBlocked },
 		"quota_exceeded": func(c *plans.Cluster) { c.Limits.MonthlyMessages = one(int64(0)) },
 	} {
-		w := setup(t, options{facts: func(w *world) { block(w.cluster) }})
+		w := setup(t, options{contents: func(w *world) { block(w.cluster) }})
 		c := w.dial()
 		for i := range 200 {
 			c.send(w.push(aPush))
@@ -101,8 +101,8 @@ func TestA403StaysA403(t *testing.T) {
 
 func TestKeyLimitsApplyToTransactions(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{broker: answering("2"), facts: func(w *world) {
-		w.facts.Keys[0].Limits = &plans.KeyLimits{MessagesPerSecond: one(0.001), MessagesBurst: one(3.0)}
+	w := setup(t, options{broker: answering("2"), contents: func(w *world) {
+		w.contents.Keys[0].Limits = &plans.KeyLimits{MessagesPerSecond: one(0.001), MessagesBurst: one(3.0)}
 	}})
 	w.wantStatus(w.ask(w.transaction(transactionOf(2, 0))), 200)
 	r := w.ask(w.transaction(transactionOf(2, 0)))

@@ -20,7 +20,7 @@ func TestAKeyThatIsNewerThanTheSnapshotIsLookedFor(t *testing.T) {
 	var asked atomic.Int64
 	made := func(context.Context) bool {
 		if asked.Add(1) == 1 {
-			w.facts.Keys = append(w.facts.Keys, &plans.Key{
+			w.contents.Keys = append(w.contents.Keys, &plans.Key{
 				ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.cluster, Scopes: plans.ScopeProduce,
 			})
 			w.publish()

@@ -51,7 +51,7 @@ func TestALargeBodyIsRefusedInTheMiddleOfItsArrival(t *testing.T) {
 
 func TestThePlansBodyCapNamesItsLimit(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{facts: func(w *world) { w.cluster.Limits.MaxBodyBytes = one(int64(100)) }})
+	w := setup(t, options{contents: func(w *world) { w.cluster.Limits.MaxBodyBytes = one(int64(100)) }})
 	big := `{"items":[{"queue":"q","payload":"` + strings.Repeat("x", 200) + `"}]}`
 	if r := w.ask(w.push(big)); r.StatusCode != 413 || !strings.Contains(r.body, `"limit":{"name":"body","limit":100`) {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -75,9 +75,9 @@ func TestThePlansBodyCapNamesItsLimit(t *testing.T) {
 	}
 	shadowed := *w.cluster
 	shadowed.Limits.Modes = map[string]plans.Mode{plans.LimitBody: plans.Shadow}
-	key := *w.facts.Keys[0]
+	key := *w.contents.Keys[0]
 	key.Cluster = &shadowed
-	w.facts.Clusters[0], w.facts.Keys[0] = &shadowed, &key
+	w.contents.Clusters[0], w.contents.Keys[0] = &shadowed, &key
 	w.publish()
 	if r := w.ask(w.push(big)); r.StatusCode != 201 {
 		t.Errorf("in shadow: got %d %q", r.StatusCode, r.body)
@@ -86,7 +86,7 @@ func TestThePlansBodyCapNamesItsLimit(t *testing.T) {
 
 func TestABodyCapOfZeroIsABlock(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{facts: func(w *world) { w.cluster.Limits.MaxBodyBytes = one(int64(0)) }})
+	w := setup(t, options{contents: func(w *world) { w.cluster.Limits.MaxBodyBytes = one(int64(0)) }})
 	for name, request := range map[string]string{
 		"declared": w.push(aPush),
 		"chunked":  w.head("POST", "/api/v1/push", "Transfer-Encoding: chunked") + "1\r\n{\r\n0\r\n\r\n",

@@ -16,7 +16,7 @@ func TestHostAndCredentialAgreeOnTheCluster(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{config: func(c *Config) { c.Domains = []string{"example.com"} }})
 	foreign, _, hash := auth.NewKey("live")
-	w.facts.Keys = append(w.facts.Keys, &plans.Key{
+	w.contents.Keys = append(w.contents.Keys, &plans.Key{
 		ID: uuid.New(), Hash: hash, PublicID: "zetakey", Cluster: w.other, Scopes: plans.ScopeProduce | plans.ScopeAdmin,
 	})
 	w.publish()

@@ -176,7 +176,7 @@ func TestOutcomesOfABrokersDeath(t *testing.T) {
 			if address == "" {
 				address = rawBroker(t, c.script)
 			}
-			w := setup(t, options{address: address, config: c.config, facts: func(w *world) {
+			w := setup(t, options{address: address, config: c.config, contents: func(w *world) {
 				w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(1e-9), one(10.0)
 			}})
 			r := w.ask(w.push(aPush))

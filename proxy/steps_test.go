@@ -14,11 +14,11 @@ import (
 
 // change replaces acme by what f makes of a copy, for its key too.
 func (w *world) change(f func(c *plans.Cluster, k *plans.Key)) {
-	c, k := *w.facts.Clusters[0], *w.facts.Keys[0]
+	c, k := *w.contents.Clusters[0], *w.contents.Keys[0]
 	k.Cluster = &c
 	f(&c, &k)
-	w.facts.Clusters = append([]*plans.Cluster{&c}, w.facts.Clusters[1:]...)
-	w.facts.Keys = append([]*plans.Key{&k}, w.facts.Keys[1:]...)
+	w.contents.Clusters = append([]*plans.Cluster{&c}, w.contents.Clusters[1:]...)
+	w.contents.Keys = append([]*plans.Key{&k}, w.contents.Keys[1:]...)
 	w.cluster = &c
 	w.publish()
 }
@@ -27,8 +27,8 @@ func (w *world) change(f func(c *plans.Cluster, k *plans.Key)) {
 // other, from the front: each time the next step's answer comes.
 func TestFirstRefusalInEvaluationOrderWins(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{facts: func(w *world) {
-		w.facts.Keys[0].Scopes = plans.ScopeRead
+	w := setup(t, options{contents: func(w *world) {
+		w.contents.Keys[0].Scopes = plans.ScopeRead
 		w.cluster.Status = plans.Suspended
 		w.cluster.Limits = plans.Limits{RequestsPerSecond: one(0.001), RequestsBurst: one(1.0), MaxBodyBytes: one(int64(30))}
 	}})
@@ -113,7 +113,7 @@ func TestAMalformedPushWhileARateIsSpent(t *testing.T) {
 		"requests": {plans.Limits{RequestsPerSecond: one(0.001), RequestsBurst: one(1.0)}, 429},
 		"messages": {plans.Limits{MessagesPerSecond: one(0.001), MessagesBurst: one(1.0)}, 400},
 	} {
-		w := setup(t, options{facts: func(w *world) { w.cluster.Limits = c.limits }})
+		w := setup(t, options{contents: func(w *world) { w.cluster.Limits = c.limits }})
 		for _, want := range []int{201, 429} {
 			if r := w.ask(w.push(aPush)); r.StatusCode != want {
 				t.Fatalf("%s: a valid push got %d %q, want %d", rate, r.StatusCode, r.body, want)
@@ -127,7 +127,7 @@ func TestAMalformedPushWhileARateIsSpent(t *testing.T) {
 
 func TestLimitedResponsesHaveLimitHeaders(t *testing.T) {
 	t.Parallel()
-	w := setup(t, options{facts: func(w *world) {
+	w := setup(t, options{contents: func(w *world) {
 		w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(1.0), one(3.0)
 	}})
 	policy := regexp.MustCompile(`^"req";q=3;w=3$`)
@@ -160,7 +160,7 @@ func TestLimitedResponsesHaveLimitHeaders(t *testing.T) {
 func TestDeliveriesAndDeletionsReachTheLedger(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(0.001), one(10.0)
 			w.cluster.Limits.MaxQueues = one(int64(1))
 		},
@@ -216,7 +216,7 @@ func TestFailedPushReservesNoName(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			w := setup(t, options{
-				facts: func(w *world) { w.cluster.Limits.MaxQueues = one(int64(3)) },
+				contents: func(w *world) { w.cluster.Limits.MaxQueues = one(int64(3)) },
 				broker: func(ctx *fasthttp.RequestCtx) {
 					if strings.HasPrefix(string(ctx.Path()), "/internal/") {
 						ctx.SetBodyString(`{"names":[]}`)
@@ -239,7 +239,7 @@ func TestFailedPushReservesNoName(t *testing.T) {
 func TestNamesAreListedPageByPage(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) { w.cluster.Limits.MaxQueues = one(int64(3)) },
+		contents: func(w *world) { w.cluster.Limits.MaxQueues = one(int64(3)) },
 		broker: func(ctx *fasthttp.RequestCtx) {
 			q := ctx.QueryArgs()
 			switch {

@@ -61,7 +61,7 @@ func TestATransactionIsMeasured(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: func(w *world) { tt.limit(&w.cluster.Limits) }, broker: answering("1")})
+			w := setup(t, options{contents: func(w *world) { tt.limit(&w.cluster.Limits) }, broker: answering("1")})
 			r := w.ask(w.transaction(tt.body))
 			if r.StatusCode != tt.status || r.code() != tt.code || tt.name != "" && !strings.Contains(r.body, `"limit":{"name":"`+tt.name+`"`) {
 				t.Errorf("got %d %s, want %d %s of %q", r.StatusCode, r.body, tt.status, tt.code, tt.name)
@@ -99,7 +99,7 @@ func TestAcksInATransactionNeedTheRightToConsume(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: func(w *world) { w.facts.Keys[0].Scopes = tt.scopes }, broker: answering("1")})
+			w := setup(t, options{contents: func(w *world) { w.contents.Keys[0].Scopes = tt.scopes }, broker: answering("1")})
 			r := w.ask(w.transaction(tt.body))
 			if r.StatusCode != tt.want || tt.want == 403 && r.code() != "forbidden" {
 				t.Errorf("got %d %s, want %d", r.StatusCode, r.body, tt.want)
@@ -123,7 +123,7 @@ func TestOnlyWhatATransactionStoredIsCounted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: func(w *world) { w.cluster.Limits.MonthlyMessages = one(int64(1)) }, broker: answering(tt.header...)})
+			w := setup(t, options{contents: func(w *world) { w.cluster.Limits.MonthlyMessages = one(int64(1)) }, broker: answering(tt.header...)})
 			if r := w.ask(w.transaction(transactionOf(1, 0))); r.StatusCode != 200 {
 				t.Fatalf("got %d %s", r.StatusCode, r.body)
 			}
@@ -142,7 +142,7 @@ func TestOnlyWhatATransactionStoredIsCounted(t *testing.T) {
 func TestTransactionsOfAcksPassAnEmptyRequestBucket(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) {
+		contents: func(w *world) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(2.0)
 		},
 		broker: answering("1"),
@@ -191,7 +191,7 @@ func TestReplaysAreLimitedByThePlan(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{facts: tt.limit, broker: answering(tt.stored)})
+			w := setup(t, options{contents: tt.limit, broker: answering(tt.stored)})
 			for i, want := range tt.want {
 				path, body := tt.asks[2*i], tt.asks[2*i+1]
 				r := w.ask(w.head("POST", path, "Content-Length: "+strconv.Itoa(len(body))) + body)

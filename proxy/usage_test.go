@@ -60,7 +60,7 @@ func TestPollingClusterIsMeasuredOnlyAfterAChange(t *testing.T) {
 		"billing": func(g *Gateway, now time.Time) { g.biller.SampleStorage(t.Context(), false, now) },
 	} {
 		cell, now := new(changingCell), time.Now()
-		w := setup(t, options{broker: cell.serve, facts: func(w *world) { w.cluster.Limits.MaxRetainedBytes = one(int64(1000)) }})
+		w := setup(t, options{broker: cell.serve, contents: func(w *world) { w.cluster.Limits.MaxRetainedBytes = one(int64(1000)) }})
 		journal, err := meter.OpenJournal(slog.New(slog.DiscardHandler), nil, "", "1", prometheus.NewRegistry())
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestPollingClusterIsMeasuredOnlyAfterAChange(t *testing.T) {
 		want(0, "without a change", only())
 
 		raised := *w.cluster
-		raised.Limits.MaxRetainedBytes, w.facts.Clusters[0] = one(int64(2000)), &raised
+		raised.Limits.MaxRetainedBytes, w.contents.Clusters[0] = one(int64(2000)), &raised
 		w.publish()
 		want(1, "under a new limit", only())
 		now = now.Add(usage.RemeasureInterval)
@@ -112,7 +112,7 @@ func TestPollingClusterIsMeasuredOnlyAfterAChange(t *testing.T) {
 func TestStorageUsageIsMeasuredPeriodically(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) { w.cluster.Limits.MaxRetainedBytes = one(int64(1000)) },
+		contents: func(w *world) { w.cluster.Limits.MaxRetainedBytes = one(int64(1000)) },
 	})
 	var retained atomic.Int64
 	h := fasthttp.RequestHandler(func(ctx *fasthttp.RequestCtx) {
@@ -148,9 +148,9 @@ func TestStorageUsageIsMeasuredPeriodically(t *testing.T) {
 func TestACellThatHangsDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	var second *scripted
-	w := setup(t, options{facts: func(w *world) {
+	w := setup(t, options{contents: func(w *world) {
 		second = newScripted(t, nil)
-		w.facts.Cells = append(w.facts.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + second.address, Status: "active"})
+		w.contents.Cells = append(w.contents.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + second.address, Status: "active"})
 		w.cluster.Limits.MaxRetainedBytes, w.other.Limits.MaxRetainedBytes = one(int64(1000)), one(int64(1000))
 		w.other.Cell = "c2"
 	}})
@@ -161,7 +161,7 @@ func TestACellThatHangsDelaysNoOther(t *testing.T) {
 	for _, b := range []*scripted{w.broker, second} {
 		b.handler.Store(&hangs)
 	}
-	for _, c := range w.facts.Clusters {
+	for _, c := range w.contents.Clusters {
 		w.gateway.loads.Cluster(c.ID).Touch(time.Now())
 	}
 	ended := make(chan struct{})
@@ -179,7 +179,7 @@ func TestACellThatHangsDelaysNoOther(t *testing.T) {
 func TestAFullClusterIsRefusedFromTheFirstPush(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
-		facts: func(w *world) { w.cluster.Limits.MaxRetainedBytes = one(int64(1000)) },
+		contents: func(w *world) { w.cluster.Limits.MaxRetainedBytes = one(int64(1000)) },
 	})
 	h := fasthttp.RequestHandler(func(ctx *fasthttp.RequestCtx) {
 		ctx.SetBodyString(`{"tenants":[{"tenant":"` + w.cluster.BrokerTenant.String() + `","retained_bytes":1000,"queues":1,"computed_at":"` +

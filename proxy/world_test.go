@@ -64,7 +64,7 @@ type world struct {
 	gateway   *Gateway
 	broker    *scripted
 	cache     *fakeCache
-	facts     plans.Facts
+	contents  plans.Contents
 	cluster   *plans.Cluster // acme, of the key
 	other     *plans.Cluster // zeta
 	key       string         // all scopes of acme
@@ -78,17 +78,17 @@ type world struct {
 }
 
 type options struct {
-	config  func(*Config)
-	facts   func(w *world)
-	broker  fasthttp.RequestHandler
-	address string // of the broker, instead of a scripted one
-	foreign *auth.ForeignConfig
-	fleet   *quota.FleetOptions
-	tracer  *tracing.Tracer
-	mounts  []Mount
-	audit   *audit.Log
-	kafka   net.Listener
-	log     io.Writer // instead of the test's
+	config   func(*Config)
+	contents func(w *world)
+	broker   fasthttp.RequestHandler
+	address  string // of the broker, instead of a scripted one
+	foreign  *auth.ForeignConfig
+	fleet    *quota.FleetOptions
+	tracer   *tracing.Tracer
+	mounts   []Mount
+	audit    *audit.Log
+	kafka    net.Listener
+	log      io.Writer // instead of the test's
 }
 
 func setup(t testing.TB, o options) *world {
@@ -107,7 +107,7 @@ func setup(t testing.TB, o options) *world {
 	w.user = uuid.New()
 	plaintext, publicID, hash := auth.NewKey("live")
 	w.key = plaintext
-	w.facts = plans.Facts{
+	w.contents = plans.Contents{
 		Clusters: []*plans.Cluster{w.cluster, w.other},
 		Keys: []*plans.Key{{
 			ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.cluster,
@@ -116,8 +116,8 @@ func setup(t testing.TB, o options) *world {
 		Grants: []plans.Grant{{User: w.user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleAdmin}}},
 		Cells:  []*plans.Cell{{Slug: "c1", BaseURL: "http://" + address, Status: "active"}},
 	}
-	if o.facts != nil {
-		o.facts(w)
+	if o.contents != nil {
+		o.contents(w)
 	}
 	w.publish()
 	_, private, err := ed25519.GenerateKey(rand.Reader)
@@ -171,9 +171,9 @@ func setup(t testing.TB, o options) *world {
 	return w
 }
 
-// publish makes the facts, as they are now, the snapshot.
+// publish makes the contents, as they are now, the snapshot.
 func (w *world) publish() {
-	next := plans.Compose(w.facts)
+	next := plans.NewSnapshot(w.contents)
 	old := w.cache.current.Swap(next)
 	for _, f := range w.cache.hooks {
 		f(old, next)

@@ -29,7 +29,7 @@ const oldKey = "qk_live_abc_def-ghijklmnopqrstuvwxyz0123456789ABCD_"
 // world is a snapshot with one cluster, on which each test hangs its keys and users.
 type world struct {
 	cluster, other *plans.Cluster
-	facts          plans.Facts
+	contents       plans.Contents
 }
 
 func setup() *world {
@@ -37,7 +37,7 @@ func setup() *world {
 		cluster: &plans.Cluster{ID: uuid.New(), Slug: "acme-main"},
 		other:   &plans.Cluster{ID: uuid.New(), Slug: "acme-two"},
 	}
-	w.facts.Clusters = []*plans.Cluster{w.cluster, w.other}
+	w.contents.Clusters = []*plans.Cluster{w.cluster, w.other}
 	return w
 }
 
@@ -46,11 +46,11 @@ func (w *world) addKey(plaintext string, change func(*plans.Key)) *plans.Key {
 	if change != nil {
 		change(k)
 	}
-	w.facts.Keys = append(w.facts.Keys, k)
+	w.contents.Keys = append(w.contents.Keys, k)
 	return k
 }
 
-func (w *world) snapshot() *plans.Snapshot { return plans.Compose(w.facts) }
+func (w *world) snapshot() *plans.Snapshot { return plans.NewSnapshot(w.contents) }
 
 func codeOf(err error) wire.Code {
 	if err == nil {

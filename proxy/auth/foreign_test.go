@@ -132,7 +132,7 @@ func setupForeign(t testing.TB) *foreignWorld {
 		Algorithms: []string{"RS256", "ES256", "EdDSA"},
 		Rules:      []plans.ClaimRule{{Claim: []string{"repository"}, Value: "acme/orders", Roles: []plans.Role{plans.RoleProducer}}},
 	}
-	w.facts.Issuers = []*plans.Issuer{w.issuer}
+	w.contents.Issuers = []*plans.Issuer{w.issuer}
 	return w
 }
 
@@ -285,7 +285,7 @@ func TestIssuersCountForTheirTenantAlone(t *testing.T) {
 	// The same provider, believed by the other tenant too, is another issuer: its rules are that tenant's.
 	theirs := *w.issuer
 	theirs.ID, theirs.Tenant, theirs.Name, theirs.Rules = uuid.New(), w.rival, "github", nil
-	w.facts.Issuers = append(w.facts.Issuers, &theirs)
+	w.contents.Issuers = append(w.contents.Issuers, &theirs)
 	p, err := w.verifier.Verify(w.snapshot(), Request{Authorization: []byte(token), Tenant: w.rival, Now: now})
 	if err != nil || p.Foreign.Issuer != &theirs || p.Subject() != "github:repo:acme/orders" || codeOf(Allow(w.snapshot(), &p, w.other, wire.ClassProduce)) != wire.Forbidden {
 		t.Errorf("believed by both: %+v, %v", p, err)
@@ -334,7 +334,7 @@ func TestRulesGiveRolesAndScopes(t *testing.T) {
 			t.Parallel()
 			issuer := *w.issuer
 			issuer.ID, issuer.Rules = uuid.New(), c.rules
-			snap := plans.Compose(plans.Facts{Issuers: []*plans.Issuer{&issuer}, Clusters: w.facts.Clusters})
+			snap := plans.NewSnapshot(plans.Contents{Issuers: []*plans.Issuer{&issuer}, Clusters: w.contents.Clusters})
 			token := w.es(t, append(c.claims, "jti", rule)...)
 			p, err := w.verifier.Verify(snap, Request{Authorization: []byte(token), Tenant: issuer.Tenant, Now: now})
 			if err != nil {
@@ -358,14 +358,14 @@ func TestWhatAnIssuersTokenRestsOnIsAskedEveryTime(t *testing.T) {
 		return func(w *foreignWorld) {
 			i := *w.issuer
 			f(&i)
-			w.facts.Issuers = []*plans.Issuer{&i}
+			w.contents.Issuers = []*plans.Issuer{&i}
 		}
 	}
 	cut := func(cut func(*foreignWorld) plans.Cutoff) func(*foreignWorld) {
 		return func(w *foreignWorld) {
 			c := cut(w)
 			c.Before = cmpTime(c.Before, now.Add(time.Nanosecond))
-			w.facts.Cutoffs = append(w.facts.Cutoffs, c)
+			w.contents.Cutoffs = append(w.contents.Cutoffs, c)
 		}
 	}
 	for rule, c := range map[string]struct {
@@ -373,14 +373,14 @@ func TestWhatAnIssuersTokenRestsOnIsAskedEveryTime(t *testing.T) {
 		want   wire.Code
 	}{
 		"nothing":                     {func(*foreignWorld) {}, ""},
-		"the issuer is gone":          {func(w *foreignWorld) { w.facts.Issuers = nil }, wire.Unauthorized},
+		"the issuer is gone":          {func(w *foreignWorld) { w.contents.Issuers = nil }, wire.Unauthorized},
 		"another audience":            {changed(func(i *plans.Issuer) { i.Audience = "another" }), wire.Unauthorized},
 		"another algorithm":           {changed(func(i *plans.Issuer) { i.Algorithms = []string{"RS256"} }), wire.Unauthorized},
 		"other rules":                 {changed(func(i *plans.Issuer) { i.Rules = nil }), wire.Forbidden},
 		"the same, written again":     {changed(func(*plans.Issuer) {}), ""},
-		"the token":                   {func(w *foreignWorld) { w.facts.Revoked = []string{issuedID(w.issuer, "job-1")} }, wire.Unauthorized},
-		"a token of ours of that id":  {func(w *foreignWorld) { w.facts.Revoked = []string{"job-1"} }, ""},
-		"another issuer's of that id": {func(w *foreignWorld) { w.facts.Revoked = []string{issuedID(&plans.Issuer{ID: uuid.New()}, "job-1")} }, ""},
+		"the token":                   {func(w *foreignWorld) { w.contents.Revoked = []string{issuedID(w.issuer, "job-1")} }, wire.Unauthorized},
+		"a token of ours of that id":  {func(w *foreignWorld) { w.contents.Revoked = []string{"job-1"} }, ""},
+		"another issuer's of that id": {func(w *foreignWorld) { w.contents.Revoked = []string{issuedID(&plans.Issuer{ID: uuid.New()}, "job-1")} }, ""},
 		"the subject":                 {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/orders"} }), wire.Unauthorized},
 		"another subject":             {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/other"} }), ""},
 		"all of the issuer":           {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID} }), wire.Unauthorized},
@@ -415,7 +415,7 @@ func TestWhatAnIssuersTokenRestsOnIsAskedEveryTime(t *testing.T) {
 	t.Run("a token that does not say when it was issued", func(t *testing.T) {
 		t.Parallel()
 		w := setupForeign(t)
-		w.facts.Cutoffs = []plans.Cutoff{{Of: w.issuer.ID, Before: now.Add(-24 * time.Hour)}}
+		w.contents.Cutoffs = []plans.Cutoff{{Of: w.issuer.ID, Before: now.Add(-24 * time.Hour)}}
 		if _, err := w.ask(w.es(t, "iat", nil), now); codeOf(err) != wire.Unauthorized {
 			t.Errorf("%v: it may be older than the cut-off", err)
 		}
@@ -522,7 +522,7 @@ func TestAChangeOfRulesKeepsTheKeys(t *testing.T) {
 	for range 5 {
 		i := *w.issuer
 		i.Rules = append(i.Rules, plans.ClaimRule{Claim: []string{"sub"}, Value: "x", Roles: []plans.Role{plans.RoleViewer}})
-		w.issuer, w.facts.Issuers = &i, []*plans.Issuer{&i}
+		w.issuer, w.contents.Issuers = &i, []*plans.Issuer{&i}
 		if _, err := w.ask(w.es(t), now); err != nil {
 			t.Fatal(err)
 		}

@@ -24,41 +24,41 @@ func TestRevocationsReachTokensOfOurs(t *testing.T) {
 		want   wire.Code
 	}{
 		"nothing":                         {nil, func(*world) {}, ""},
-		"the token":                       {nil, func(w *world) { w.facts.Revoked = []string{"token-1"} }, wire.Unauthorized},
-		"another token":                   {nil, func(w *world) { w.facts.Revoked = []string{"token-2"} }, ""},
-		"the session that it was made of": {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.facts.Revoked = []string{"session-1"} }, wire.Unauthorized},
-		"another session":                 {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.facts.Revoked = []string{"session-2"} }, ""},
-		"the user's tokens":               {nil, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: user, Before: soon}} }, wire.Unauthorized},
-		"the user's older tokens":         {nil, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: user, Before: now}} }, ""},
-		"a token that does not say when":  {jwt.MapClaims{"iat": nil}, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: user, Before: now.Add(-time.Hour)}} }, wire.Unauthorized},
-		"another user's tokens":           {nil, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: uuid.New(), Before: soon}} }, ""},
-		"all tokens of the tenant":        {nil, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: w.cluster.TenantID, Before: soon}} }, wire.Unauthorized},
-		"all tokens of another tenant":    {nil, func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: w.other.TenantID, Before: soon}} }, ""},
-		"the role":                        {nil, func(w *world) { w.facts.Grants = nil }, wire.Forbidden},
+		"the token":                       {nil, func(w *world) { w.contents.Revoked = []string{"token-1"} }, wire.Unauthorized},
+		"another token":                   {nil, func(w *world) { w.contents.Revoked = []string{"token-2"} }, ""},
+		"the session that it was made of": {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.contents.Revoked = []string{"session-1"} }, wire.Unauthorized},
+		"another session":                 {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.contents.Revoked = []string{"session-2"} }, ""},
+		"the user's tokens":               {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: soon}} }, wire.Unauthorized},
+		"the user's older tokens":         {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: now}} }, ""},
+		"a token that does not say when":  {jwt.MapClaims{"iat": nil}, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: now.Add(-time.Hour)}} }, wire.Unauthorized},
+		"another user's tokens":           {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: uuid.New(), Before: soon}} }, ""},
+		"all tokens of the tenant":        {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.TenantID, Before: soon}} }, wire.Unauthorized},
+		"all tokens of another tenant":    {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: w.other.TenantID, Before: soon}} }, ""},
+		"the role":                        {nil, func(w *world) { w.contents.Grants = nil }, wire.Forbidden},
 		"roles that it states, before":    {jwt.MapClaims{"roles": []string{"admin"}}, func(*world) {}, ""},
 		"roles that it states, and it has no others": {
 			jwt.MapClaims{"roles": []string{"producer"}},
 			func(w *world) {
-				w.facts.Grants = nil
-				w.facts.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: user, Before: soon}}
+				w.contents.Grants = nil
+				w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: user, Before: soon}}
 			}, wire.Forbidden,
 		},
 		"roles that it states, and it has one": {
 			jwt.MapClaims{"roles": []string{"viewer"}},
-			func(w *world) { w.facts.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: user, Before: soon}} }, "",
+			func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: user, Before: soon}} }, "",
 		},
 		"roles that it states since": {
 			jwt.MapClaims{"roles": []string{"producer"}},
 			func(w *world) {
-				w.facts.Grants = nil
-				w.facts.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: user, Before: now}}
+				w.contents.Grants = nil
+				w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.ID, User: user, Before: now}}
 			}, "",
 		},
 		"roles that it states of another cluster": {
 			jwt.MapClaims{"roles": []string{"producer"}},
 			func(w *world) {
-				w.facts.Grants = nil
-				w.facts.Cutoffs = []plans.Cutoff{{Of: w.other.ID, User: user, Before: soon}}
+				w.contents.Grants = nil
+				w.contents.Cutoffs = []plans.Cutoff{{Of: w.other.ID, User: user, Before: soon}}
 			}, "",
 		},
 	} {
@@ -66,7 +66,7 @@ func TestRevocationsReachTokensOfOurs(t *testing.T) {
 			t.Parallel()
 			v, w := mustNew(t, config()), setup()
 			w.cluster.TenantID, w.other.TenantID = uuid.New(), uuid.New()
-			w.facts.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleProducer}}}
+			w.contents.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleProducer}}}
 			claims := goodClaims()
 			if c.claims["roles"] != nil {
 				claims["cluster"] = w.cluster.ID.String()
@@ -103,7 +103,7 @@ func TestATenantsCutOffCountsWhereTheTokenSaysItGoes(t *testing.T) {
 	t.Parallel()
 	v, w := mustNew(t, config()), setup()
 	w.cluster.TenantID = uuid.New()
-	w.facts.Cutoffs = []plans.Cutoff{{Of: w.cluster.TenantID, Before: now.Add(1)}}
+	w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.TenantID, Before: now.Add(1)}}
 	claims := goodClaims()
 	claims["cluster"] = w.cluster.ID.String()
 	token := sign(t, jwt.SigningMethodHS256, "hs", []byte(secret), claims)
@@ -126,7 +126,7 @@ func TestStandsForKeys(t *testing.T) {
 	if v.Stands(w.snapshot(), &p, uuid.Nil, now.Add(time.Hour)) {
 		t.Error("beyond its end")
 	}
-	w.facts.Keys = nil
+	w.contents.Keys = nil
 	if v.Stands(w.snapshot(), &p, uuid.Nil, now) {
 		t.Error("after it was revoked")
 	}

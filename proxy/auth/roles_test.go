@@ -45,7 +45,7 @@ func TestAllowMatrix(t *testing.T) {
 			}
 		}
 		for _, role := range []string{"admin", "producer", "consumer", "viewer", "stranger"} {
-			w.facts.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.ParseRole(role)}}}
+			w.contents.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.ParseRole(role)}}}
 			err := Allow(w.snapshot(), &Principal{User: user}, w.cluster, r.Class)
 			if got, want := err == nil, strings.Contains(" "+roles+" ", " "+role+" "); got != want {
 				t.Errorf("%s %s with role %s: %v", r.Method, r.Pattern, role, err)
@@ -78,7 +78,7 @@ func TestWhoSeesPayloads(t *testing.T) {
 	}
 	user := uuid.New()
 	for _, role := range []string{"admin", "producer", "consumer", "viewer", "stranger"} {
-		w.facts.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.ParseRole(role)}}}
+		w.contents.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.ParseRole(role)}}}
 		if got, want := SeesPayloads(w.snapshot(), &Principal{User: user}, w.cluster), strings.Contains(roles, " "+role+" "); got != want {
 			t.Errorf("a user with role %s sees payloads: %v", role, got)
 		}
@@ -103,7 +103,7 @@ func TestAllow(t *testing.T) {
 	t.Parallel()
 	w := setup()
 	user := uuid.New()
-	w.facts.Grants = []plans.Grant{
+	w.contents.Grants = []plans.Grant{
 		{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleViewer, plans.RoleConsumer}},
 		{User: user, Cluster: w.other.ID, Roles: []plans.Role{plans.RoleAdmin}},
 	}
@@ -142,7 +142,7 @@ func TestAllow(t *testing.T) {
 func BenchmarkAllow(b *testing.B) {
 	w := setup()
 	user := uuid.New()
-	w.facts.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleProducer}}}
+	w.contents.Grants = []plans.Grant{{User: user, Cluster: w.cluster.ID, Roles: []plans.Role{plans.RoleProducer}}}
 	snap, p := w.snapshot(), &Principal{User: user}
 	b.ReportAllocs()
 	for b.Loop() {

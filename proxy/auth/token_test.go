@@ -182,7 +182,7 @@ func TestTokens(t *testing.T) {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
 			v, w := mustNew(t, config()), setup()
-			w.facts.Revoked = []string{"revoked"}
+			w.contents.Revoked = []string{"revoked"}
 			for _, use := range []string{"first", "second"} {
 				p, err := v.Verify(w.snapshot(), Request{Authorization: []byte("Bearer " + c.token), Remote: remote, Now: now})
 				if c.ok && (err != nil || p.User.String() != goodClaims()["sub"] || p.Subject() != p.User.String() || p.Key != nil || p.JTI == "") {
@@ -261,7 +261,7 @@ func TestRememberedTokensAreJudgedAgain(t *testing.T) {
 	if got := at(w.snapshot(), now.Add(time.Hour+30*time.Second)); got != wire.Unauthorized {
 		t.Errorf("beyond the leeway: %q, want unauthorized", got)
 	}
-	w.facts.Revoked = []string{"token-1"}
+	w.contents.Revoked = []string{"token-1"}
 	if got := at(w.snapshot(), now); got != wire.Unauthorized {
 		t.Errorf("revoked: %q, want unauthorized", got)
 	}

@@ -484,11 +484,11 @@ func TestNothingIsForgottenBeforeItIsErased(t *testing.T) {
 func TestADeletionWakes(t *testing.T) {
 	t.Parallel()
 	snapshot := func(states ...plans.Status) *plans.Snapshot {
-		var f plans.Facts
+		var f plans.Contents
 		for i, s := range states {
 			f.Clusters = append(f.Clusters, &plans.Cluster{ID: uuid.UUID{byte(i + 1)}, Slug: fmt.Sprint(i), Status: s})
 		}
-		return plans.Compose(f)
+		return plans.NewSnapshot(f)
 	}
 	for name, tt := range map[string]struct {
 		old, new *plans.Snapshot

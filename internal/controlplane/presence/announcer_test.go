@@ -33,16 +33,16 @@ func TestWhichCellsGetAnnouncements(t *testing.T) {
 				w.Header().Set(lineage.Header, string(lineage.Refused))
 			}))
 			defer broker.Close()
-			facts := plans.Facts{
+			contents := plans.Contents{
 				Cells:    []*plans.Cell{{Slug: "cell", BaseURL: broker.URL, Status: c.status}},
 				Clusters: []*plans.Cluster{{Slug: "acme", Cell: "other"}},
 			}
 			if c.hasCluster {
-				facts.Clusters[0].Cell = "cell"
+				contents.Clusters[0].Cell = "cell"
 			}
 			a := NewAnnouncer(Options{
 				Tracker: &Tracker{}, Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)),
-				Snapshot: func() *plans.Snapshot { return plans.Compose(facts) },
+				Snapshot: func() *plans.Snapshot { return plans.NewSnapshot(contents) },
 			})
 			defer a.closeCellsExcept(nil)
 

@@ -42,10 +42,10 @@ func TestDNSEndpointExpandsToAllAddresses(t *testing.T) {
 			f := now.Load()
 			return f.addresses, f.err
 		}
-		facts := func(url string) *plans.Snapshot {
-			return plans.Compose(plans.Facts{Cells: []*plans.Cell{{Slug: "c1", BaseURL: url}}})
+		snapshot := func(url string) *plans.Snapshot {
+			return plans.NewSnapshot(plans.Contents{Cells: []*plans.Cell{{Slug: "c1", BaseURL: url}}})
 		}
-		snap := facts("http://10.9.9.9:1,dns+http://brokers.local:6632")
+		snap := snapshot("http://10.9.9.9:1,dns+http://brokers.local:6632")
 		p, err := ps.Get(snap, "c1")
 		if err != nil {
 			t.Fatal(err)
@@ -86,7 +86,7 @@ func TestDNSEndpointExpandsToAllAddresses(t *testing.T) {
 		if p.Brokers()[2] != fixed {
 			t.Error("a broker that stays is another one")
 		}
-		ps.Update(nil, facts("dns+http://brokers.local:6632"))
+		ps.Update(nil, snapshot("dns+http://brokers.local:6632"))
 		check("an address less", "10.0.0.2:6632", "10.0.0.3:6632")
 		now.Store(&finding{err: &net.DNSError{IsNotFound: true}})
 		p.Brokers()[0].rejection.Store(new(errors.New("another cell's broker")))

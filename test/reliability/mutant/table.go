@@ -367,7 +367,7 @@ var All = append([]Mutant{
 		"a revoked session is believed",
 		edit("plans/snapshot.go", "	_, revoked := s.revoked[jti]\n	return revoked", "	_, revoked := s.revoked[jti]\n	return revoked && jti == \"\""),
 		Kill{Run: gates("G8", "none"), Rule: "Y1"}.
-			andTest("./plans", "TestComposeByHand"),
+			andTest("./plans", "TestNewSnapshotByHand"),
 	},
 	{
 		"what is under way at a broker that hangs is left there",

@@ -46,7 +46,7 @@ func TestACMESettingsAreRefusedWithTheirCause(t *testing.T) {
 
 func TestACMEOrdersOnlyNamesThatNothingElseCovers(t *testing.T) {
 	t.Parallel()
-	snap := plans.Compose(plans.Facts{Clusters: []*plans.Cluster{{Slug: "a"}, {Slug: "file"}}})
+	snap := plans.NewSnapshot(plans.Contents{Clusters: []*plans.Cluster{{Slug: "a"}, {Slug: "file"}}})
 	for variables, want := range map[string]string{
 		"":                         "[queues.example app.queues.example a.queues.example]",
 		"ACME_HOSTS=other.example": "[other.example a.queues.example]",
