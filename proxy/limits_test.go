@@ -99,15 +99,15 @@ func TestConsumersWaitForTheRateOfDeliveries(t *testing.T) {
 	}
 }
 
-// runGate runs the gateway's background work with Redis until the test ends.
-func (w *world) runGate() {
+// runLimiter runs the gateway's background work with Redis until the test ends.
+func (w *world) runLimiter() {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- w.gateway.Gate().Run(ctx) }()
+	go func() { ended <- w.gateway.Limiter().Run(ctx) }()
 	w.t.Cleanup(func() {
 		stop()
 		if err := await(w.t, ended); err != nil {
-			w.t.Errorf("the gate: %v", err)
+			w.t.Errorf("the limiter: %v", err)
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
 				w.cluster.Limits.MaxParkedPops = one(int64(100))
 			},
 		})
-		w.runGate()
+		w.runLimiter()
 		return w
 	}
 	gateways := []*world{newGateway(), newGateway()}

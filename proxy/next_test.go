@@ -254,7 +254,7 @@ func TestRedisChargesAnAckAndItsPopAsTwoRequests(t *testing.T) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(3.0)
 		},
 	})
-	w.runGate()
+	w.runLimiter()
 	for _, want := range []string{bothFilled, ackResult} { // the second pop would be the fourth request
 		if r := w.ask(w.ackWithNext()); r.StatusCode != 200 || r.body != want {
 			t.Errorf("got %d %s, want %s", r.StatusCode, r.body, want)

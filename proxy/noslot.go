@@ -44,7 +44,7 @@ func (g *Gateway) admitWithoutSlot(ex *exchange, ask *quota.Ask, report quota.Re
 		return nil, report, refusal
 	}
 	ex.noSlot, ask.Wait = refusal, false
-	return g.gate.Admit(ex.cluster, ask, now)
+	return g.limiter.Admit(ex.cluster, ask, now)
 }
 
 // forwardWithoutSlot forwards a long poll that admitWithoutSlot has admitted, and responds.

@@ -24,7 +24,7 @@ import (
 // recorder keeps the records that tenants can look up: billable usage, refusals and the audit log.
 type recorder struct {
 	cache    Cache
-	gate     *quota.Gate
+	limiter  *quota.Limiter
 	journal  *meter.Journal // nil: usage is not metered
 	refusals *refusals.Log  // nil: refusals are not recorded
 	audit    *audit.Log     // nil: destructive requests are not recorded
@@ -97,7 +97,7 @@ func (rec *recorder) recordBrokerResponse(ex *exchange, status int, body []byte)
 		parsed.Code = codeOfResponse(status, body)
 	}
 	if parsed.Limit != nil {
-		rec.gate.BrokerRefused(ex.cluster, parsed.Limit.Name)
+		rec.limiter.BrokerRefused(ex.cluster, parsed.Limit.Name)
 	}
 	rec.recordRefusal(ex, &wire.Error{Code: parsed.Code, Detail: parsed.Error, Limit: (*wire.Limit)(parsed.Limit)}, status, "broker")
 }
@@ -137,7 +137,7 @@ func (rec *recorder) countShadowed(ex *exchange, names string) {
 	for name := range strings.FieldsSeq(names) {
 		d, _ := plans.Define(name)
 		if limit := d.Amount(&ex.cluster.Limits); limit != nil {
-			rec.gate.BrokerShadowed(ex.cluster, name)
+			rec.limiter.BrokerShadowed(ex.cluster, name)
 			ex.report = quota.Report{Name: name, Limit: float64(*limit), Mode: plans.Shadow, Shadowed: true}
 		}
 	}

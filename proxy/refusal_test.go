@@ -28,7 +28,7 @@ func holding(d time.Duration) func(*Config) { return func(c *Config) { c.Refusal
 
 // spendBudget puts the cluster's budget of refusals in debt for the rest of the test.
 func (w *world) spendBudget() {
-	w.gateway.gate.DelayRefusal(w.cluster, 2*fair.RefusalBurst, 0, time.Now().Add(time.Hour))
+	w.gateway.limiter.DelayRefusal(w.cluster, 2*fair.RefusalBurst, 0, time.Now().Add(time.Hour))
 }
 
 func (w *world) spendAddressBudget() {
@@ -264,7 +264,7 @@ func TestAFloodKeepsItsConnection(t *testing.T) {
 func TestAnotherTenantCannotSpendAClustersBudget(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{config: holding(time.Millisecond)})
-	w.gateway.gate.DelayRefusal(w.other, 2*fair.RefusalBurst, 0, time.Now().Add(time.Hour))
+	w.gateway.limiter.DelayRefusal(w.other, 2*fair.RefusalBurst, 0, time.Now().Add(time.Hour))
 	for _, credential := range []string{w.key, w.token(uuid.Nil)} {
 		r := w.ask("GET /api/v1/resources/queues HTTP/1.1\r\nHost: zeta.example.com\r\nAuthorization: Bearer " + credential + "\r\n\r\n")
 		if r.StatusCode < 400 || r.delay() != 0 {

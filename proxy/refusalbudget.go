@@ -45,9 +45,9 @@ func (g *Gateway) chargeRefusal(ex *exchange, bodyBytes int, closes bool, retryA
 	case cluster == nil:
 		delay = min(longest, g.addressBudget(ex).Charge(cost, fair.RefusalRate, now))
 	case size < fair.RefusalUnitBytes && g.loads.Cluster(cluster.ID).Refusals.WithinPlan(&cluster.Limits, now):
-		g.gate.DelayRefusal(cluster, cost, 0, now) // charged, so that a flood does not get the plan's rate on top of the budget
+		g.limiter.DelayRefusal(cluster, cost, 0, now) // charged, so that a flood does not get the plan's rate on top of the budget
 	default:
-		delay = g.gate.DelayRefusal(cluster, cost, longest, now)
+		delay = g.limiter.DelayRefusal(cluster, cost, longest, now)
 	}
 	if retryAfter > time.Second && !ex.waitsItself && delay+wholeSeconds(retryAfter-delay) > wholeSeconds(retryAfter) {
 		return delay.Truncate(time.Second) // otherwise the header, which is rounded up, would add to the wait
@@ -132,5 +132,5 @@ func (g *Gateway) overBudget(ex *exchange) bool {
 	if cluster == nil {
 		return g.addressBudget(ex).InDebt(ex.start)
 	}
-	return !g.gate.BodyRefusalAllowed(cluster, ex.start)
+	return !g.limiter.BodyRefusalAllowed(cluster, ex.start)
 }

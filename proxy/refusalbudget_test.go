@@ -87,13 +87,13 @@ func TestAConnectionIsChargedToTheBudget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := setup(t, options{config: holding(time.Second), contents: c.contents})
-			gate := w.gateway.gate
+			limiter := w.gateway.limiter
 			// The budget is read at the time at which it was spent, so nothing has been refilled.
 			at := time.Now()
-			gate.DelayRefusal(w.cluster, fair.RefusalBurst*3/4, 0, at)
+			limiter.DelayRefusal(w.cluster, fair.RefusalBurst*3/4, 0, at)
 			w.gateway.chargeRefusal(&exchange{cluster: w.cluster, authorized: true, firstOnConn: c.opened}, 0, c.closes, 0)
 			left := 0
-			for gate.DelayRefusal(w.cluster, 1, time.Second, at) == 0 {
+			for limiter.DelayRefusal(w.cluster, 1, time.Second, at) == 0 {
 				left++
 			}
 			if units := fair.RefusalBurst/4 - left; units != c.units {

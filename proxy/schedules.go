@@ -41,7 +41,7 @@ func (g *Gateway) serveSchedules(ctx *fasthttp.RequestCtx, c *clientConn, body [
 	}
 	if e := wire.AsError(err); e != nil {
 		if e.Limit != nil && ex.route.Op != wire.OpRunSchedule { // whose push has counted its own refusal
-			g.gate.BrokerRefused(ex.cluster, e.Limit.Name) // counts any limit that is checked after admission
+			g.limiter.BrokerRefused(ex.cluster, e.Limit.Name) // counts any limit that is checked after admission
 		}
 		g.refuse(ctx, c, e)
 		return

@@ -25,7 +25,7 @@ func (g *Gateway) checkRequestRate(ex *exchange) (e *wire.Error) {
 	if ex.hasScopedToken() {
 		return ex.load.ScopedTokens.Take(ex.start)
 	}
-	ex.report, e = g.gate.AskHead(ex.cluster, ex.principal.Key, costBeforeBody(ex.route), ex.start)
+	ex.report, e = g.limiter.AskHead(ex.cluster, ex.principal.Key, costBeforeBody(ex.route), ex.start)
 	if e != nil {
 		span := ex.span.Child(spanAdmission, tracing.Internal)
 		endAdmission(span, &ex.report, e)
@@ -91,25 +91,25 @@ func (g *Gateway) tryAdmit(ex *exchange, ask *quota.Ask) (*quota.Admission, quot
 	span := ex.span.Child(spanAdmission, tracing.Internal)
 	mayCreate := len(ask.Pairs) > 0
 	if mayCreate {
-		if err := g.gate.EnsureSeeded(ctx, ex.cluster); err != nil {
+		if err := g.limiter.EnsureSeeded(ctx, ex.cluster); err != nil {
 			g.log.Debug("cannot load queue and partition counts", "cluster", ex.cluster.Slug, "err", err)
 		}
 	}
 
-	admission, report, e := g.gate.Admit(ex.cluster, ask, time.Now())
+	admission, report, e := g.limiter.Admit(ex.cluster, ask, time.Now())
 	if ex.hold > 0 && refusedBy(e, plans.LimitParked) { // a fetch without a poll slot does not wait
 		ex.hold = 0
 		ask.Wait = false
-		admission, report, e = g.gate.Admit(ex.cluster, ask, time.Now())
+		admission, report, e = g.limiter.Admit(ex.cluster, ask, time.Now())
 	}
 	if ex.waits() && lacksSlot(e) {
 		admission, report, e = g.admitWithoutSlot(ex, ask, report, e)
 	}
-	if mayCreate && recountMayHelp(e) && g.gate.Recount(ctx, ex.cluster) {
-		admission, report, e = g.gate.Admit(ex.cluster, ask, time.Now())
+	if mayCreate && recountMayHelp(e) && g.limiter.Recount(ctx, ex.cluster) {
+		admission, report, e = g.limiter.Admit(ex.cluster, ask, time.Now())
 	}
-	if remeasureMayHelp(e) && g.gate.Remeasure(ctx, ex.cluster) {
-		admission, report, e = g.gate.Admit(ex.cluster, ask, time.Now())
+	if remeasureMayHelp(e) && g.limiter.Remeasure(ctx, ex.cluster) {
+		admission, report, e = g.limiter.Admit(ex.cluster, ask, time.Now())
 	}
 	endAdmission(span, &report, e)
 	return admission, report, e
@@ -136,7 +136,7 @@ func remeasureMayHelp(e *wire.Error) bool {
 func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, interrupted error) {
 	ex := &c.ex
 	ask.Delay = ex.report.Delay
-	defer func() { g.gate.EndDelay(ask.Delay, time.Now()) }()
+	defer func() { g.limiter.EndDelay(ask.Delay, time.Now()) }()
 	parked := g.park(c, ask.DelayUntil)
 	defer g.parked.Remove(parked)
 	if !ex.unacked {
@@ -197,7 +197,7 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	}
 	if joinsWaitlist {
 		ask := quota.Ask{Cost: costBeforeBody(ex.route), Key: ex.principal.Key, Fingerprint: fingerprint(ctx, ex, body)}
-		g.gate.HeadRefused(ex.cluster, &ask, &ex.report, e, time.Now())
+		g.limiter.HeadRefused(ex.cluster, &ask, &ex.report, e, time.Now())
 	}
 	return e
 }

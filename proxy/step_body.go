@@ -64,10 +64,10 @@ func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payloa
 
 // bodyReader reads request bodies within their size limits, the memory budget and the minimum transfer rate.
 type bodyReader struct {
-	cfg    *Config
-	gate   *quota.Gate
-	budget *capacity.Budget
-	turns  *fair.Scheduler[uuid.UUID]
+	cfg     *Config
+	limiter *quota.Limiter
+	budget  *capacity.Budget
+	turns   *fair.Scheduler[uuid.UUID]
 }
 
 // bodyLimit is the size limit of a body.
@@ -128,7 +128,7 @@ func (r *bodyReader) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange)
 // refuseBody refuses and counts a body of which size bytes are declared or read.
 func (r *bodyReader) refuseBody(ex *exchange, limit bodyLimit, size int64) *wire.Error {
 	if limit.fromPlan {
-		r.gate.BodyOver(ex.cluster)
+		r.limiter.BodyOver(ex.cluster)
 	}
 	return limit.refuse(size)
 }

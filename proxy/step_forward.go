@@ -235,7 +235,7 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstre
 	case status >= 300:
 		g.settle(ex, quota.Outcome{})
 		if len(ask.Pairs) > 0 && (status == fasthttp.StatusForbidden || ask.Cost == wire.CostReplay) {
-			g.gate.Resync(ex.cluster) // the broker's counts of queues and partitions differ from this gateway's
+			g.limiter.Resync(ex.cluster) // the broker's counts of queues and partitions differ from this gateway's
 		}
 	case ex.route.Op == wire.OpTransaction, ask.Cost == wire.CostReplay:
 		g.settleStored(ex, resp, ask)
@@ -259,9 +259,9 @@ func (g *Gateway) settleSuccess(ex *exchange, resp *upstream.Response, ask *quot
 	}
 	switch ex.route.Op {
 	case wire.OpDeleteQueue:
-		g.gate.QueueDeleted(ex.cluster, ex.params[0])
+		g.limiter.QueueDeleted(ex.cluster, ex.params[0])
 	case wire.OpClearQueue:
-		g.gate.Resync(ex.cluster) // partitions were deleted
+		g.limiter.Resync(ex.cluster) // partitions were deleted
 	}
 }
 
@@ -286,7 +286,7 @@ func (g *Gateway) settleStored(ex *exchange, resp *upstream.Response, ask *quota
 	}
 	g.settle(ex, quota.Outcome{})
 	if len(ask.Pairs) > 0 {
-		g.gate.Resync(ex.cluster)
+		g.limiter.Resync(ex.cluster)
 	}
 }
 

@@ -229,7 +229,7 @@ func TestFailedPushReservesNoName(t *testing.T) {
 			if r := w.ask(w.push(aPush)); r.StatusCode != c.status {
 				t.Fatalf("got %d %q", r.StatusCode, r.body)
 			}
-			if n := w.gateway.gate.Snapshot(w.cluster, time.Now()).Queues; n == nil || *n != c.queues {
+			if n := w.gateway.limiter.Snapshot(w.cluster, time.Now()).Queues; n == nil || *n != c.queues {
 				t.Errorf("the cluster is counted with %v queues, want %d", n, c.queues)
 			}
 		})

@@ -28,11 +28,11 @@ type account struct {
 	month     limit.Month
 
 	waitlist *waitlist.List // nil unless a rate has refused lately
-	raisedAt int64          // when a rate last rose, on the gate's clock
+	raisedAt int64          // when a rate last rose, on the limiter's clock
 
 	open     int // admissions not yet ended
 	refusals fair.RefusalBudget
-	touched  int64 // time of the last request, on the gate's clock
+	touched  int64 // time of the last request, on the limiter's clock
 }
 
 func newAccount(seed maphash.Seed) account {

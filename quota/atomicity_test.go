@@ -32,7 +32,7 @@ type books struct {
 	Open                         int
 }
 
-func booksOf(g *Gate, c *plans.Cluster, now time.Time) books {
+func booksOf(g *Limiter, c *plans.Cluster, now time.Time) books {
 	l := g.open(c, g.at(now))
 	defer l.mu.Unlock()
 	acc := &l.acc
@@ -116,7 +116,7 @@ func (r *reference) queues(with ...Pair) map[string]int {
 func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		g := NewGate(slog.New(slog.DiscardHandler))
+		g := NewLimiter(slog.New(slog.DiscardHandler))
 		optional := func(name string, most int64) *int64 {
 			if rapid.Bool().Draw(t, name+" set") {
 				return new(rapid.Int64Range(0, most).Draw(t, name))
@@ -283,7 +283,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 }
 
 // lookAt makes the limits of a key count.
-func (g *Gate) lookAt(c *plans.Cluster, key *plans.Key, now time.Time) {
+func (g *Limiter) lookAt(c *plans.Cluster, key *plans.Key, now time.Time) {
 	l := g.open(c, g.at(now))
 	defer l.mu.Unlock()
 	l.acc.key(key, g.at(now))

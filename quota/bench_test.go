@@ -15,10 +15,10 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func benchGate(b *testing.B, options ...Option) (*Gate, *plans.Cluster) {
+func benchLimiter(b *testing.B, options ...Option) (*Limiter, *plans.Cluster) {
 	names := new(fakeSeeder)
 	names.set(Pair{"orders", "customer-17"})
-	g := NewGate(slog.New(slog.DiscardHandler), append(options, WithSeeder(names))...)
+	g := NewLimiter(slog.New(slog.DiscardHandler), append(options, WithSeeder(names))...)
 	c := clusterWith(limits(requestRate(1e9, 1e9), messageRate(1e9, 1e9), func(l *plans.Limits) {
 		l.MaxQueues, l.MaxPartitionsPerQueue, l.MaxParkedPops = new(int64(10)), new(int64(100)), new(int64(1000))
 		l.MaxPayloadBytes, l.MaxBatchItems = new(int64(1<<20)), new(int64(1000))
@@ -32,7 +32,7 @@ func benchGate(b *testing.B, options ...Option) (*Gate, *plans.Cluster) {
 }
 
 func BenchmarkAskHead(b *testing.B) {
-	g, c := benchGate(b)
+	g, c := benchLimiter(b)
 	now := time.Now()
 	for b.Loop() {
 		if _, err := g.AskHead(c, nil, wire.CostMessages, now); err != nil {
@@ -42,7 +42,7 @@ func BenchmarkAskHead(b *testing.B) {
 }
 
 func BenchmarkAdmitPush(b *testing.B) {
-	g, c := benchGate(b)
+	g, c := benchLimiter(b)
 	ask := push(1, Pair{"orders", "customer-17"})
 	now := time.Now()
 	for b.Loop() {
@@ -53,7 +53,7 @@ func BenchmarkAdmitPush(b *testing.B) {
 }
 
 func BenchmarkPush(b *testing.B) {
-	g, c := benchGate(b)
+	g, c := benchLimiter(b)
 	ask := push(1, Pair{"orders", "customer-17"})
 	for b.Loop() {
 		now := time.Now()
@@ -72,7 +72,7 @@ func BenchmarkPush(b *testing.B) {
 }
 
 func BenchmarkWaitingPop(b *testing.B) {
-	g, c := benchGate(b)
+	g, c := benchLimiter(b)
 	now := time.Now()
 	ask := waitingPop(now.Add(30 * time.Second))
 	for b.Loop() {
@@ -85,7 +85,7 @@ func BenchmarkWaitingPop(b *testing.B) {
 }
 
 func BenchmarkRefusedHead(b *testing.B) {
-	g, c := benchGate(b)
+	g, c := benchLimiter(b)
 	c = edited(c, requestRate(1, 1))
 	now := time.Now()
 	if _, _, err := g.Admit(c, pop(), now); err != nil {
@@ -100,7 +100,7 @@ func BenchmarkRefusedHead(b *testing.B) {
 
 // Thirty-two requests at a time, since a fleet's decisions share round trips.
 func benchFleet(b *testing.B, leases bool) {
-	g, c := benchGate(b, WithFleet(FleetOptions{
+	g, c := benchLimiter(b, WithFleet(FleetOptions{
 		Redis: redistest.Options(b), Leases: leases, Prefix: "bench:" + uuid.NewString(), Budget: time.Second,
 	}))
 	ctx, stop := context.WithCancel(b.Context())
@@ -127,7 +127,7 @@ func BenchmarkPushLeased(b *testing.B) { benchFleet(b, true) }
 
 // A refusal during a flood, with the waitlist full of retry tickets.
 func BenchmarkRefusedPush(b *testing.B) {
-	g, c, ask := testGate(), clusterWith(messageRate(1, 1)), push(1)
+	g, c, ask := testLimiter(), clusterWith(messageRate(1, 1)), push(1)
 	b.ReportAllocs()
 	for b.Loop() {
 		ask.Fingerprint++

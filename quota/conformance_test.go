@@ -33,13 +33,13 @@ type newLedger func(testing.TB, Seeder) ledgerUnderTest
 
 var ledgersUnderTest = map[string]newLedger{
 	"local": func(_ testing.TB, s Seeder) ledgerUnderTest {
-		return NewGate(slog.New(slog.DiscardHandler), WithSeeder(s))
+		return NewLimiter(slog.New(slog.DiscardHandler), WithSeeder(s))
 	},
 	"exact": func(t testing.TB, s Seeder) ledgerUnderTest {
-		return newFleetWorld(t, redistest.Options(t), false).gate(s)
+		return newFleetWorld(t, redistest.Options(t), false).limiter(s)
 	},
 	"leased": func(t testing.TB, s Seeder) ledgerUnderTest {
-		return newFleetWorld(t, redistest.Options(t), true).gate(s)
+		return newFleetWorld(t, redistest.Options(t), true).limiter(s)
 	},
 }
 

@@ -11,10 +11,10 @@ import (
 
 // pushWithDelay sends the batches a millisecond apart and waits as a gateway does. It returns the indexes of the admitted
 // ones in the order of admission. With consume, every message is delivered as soon as it is stored.
-func pushWithDelay(t *testing.T, gates []*Gate, c *plans.Cluster, consume bool, batches ...int) (admitted []int) {
+func pushWithDelay(t *testing.T, limiters []*Limiter, c *plans.Cluster, consume bool, batches ...int) (admitted []int) {
 	var all crowd
 	for i, n := range batches {
-		g, ask, arrival := gates[i%len(gates)], push(n), start.Add(time.Duration(i)*time.Millisecond)
+		g, ask, arrival := limiters[i%len(limiters)], push(n), start.Add(time.Duration(i)*time.Millisecond)
 		ask.Fingerprint, ask.DelayUntil = 1, arrival.Add(c.Limits.MaxDelay())
 		var wake time.Time
 		all = append(all, &caller{at: arrival, step: func(who *caller) {
@@ -55,14 +55,14 @@ func maxDelay(d time.Duration) func(*plans.Limits) {
 func TestDelayedRequestsPassInArrivalOrder(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 3} {
-		gates := gatewaysOf(t, n)
+		limiters := gatewaysOf(t, n)
 		c := clusterWith(limits(requestRate(100, 100), messageRate(10, 50), maxDelay(8*time.Second)))
 		// Small batches do not overtake large ones. Batch 6 would have to wait for more than eight seconds.
-		got := pushWithDelay(t, gates, c, false, 50, 40, 3, 20, 3, 3, 50, 3)
+		got := pushWithDelay(t, limiters, c, false, 50, 40, 3, 20, 3, 3, 50, 3)
 		if want := []int{0, 1, 2, 3, 4, 5, 7}; !slices.Equal(got, want) {
 			t.Errorf("%d gateways admitted %v, want %v", n, got, want)
 		}
-		if got := gates[0].Status(t.Context(), c, start).Limits[limitMessages].Refused.Count; got != 1 {
+		if got := limiters[0].Status(t.Context(), c, start).Limits[limitMessages].Refused.Count; got != 1 {
 			t.Errorf("%d gateways counted %d refusals, want 1", n, got)
 		}
 	}
@@ -71,14 +71,14 @@ func TestDelayedRequestsPassInArrivalOrder(t *testing.T) {
 func TestDeliveriesAreChargedAfterDelayedPushes(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 3} {
-		gates := gatewaysOf(t, n)
+		limiters := gatewaysOf(t, n)
 		c := clusterWith(limits(messageRate(600, 2000), maxDelay(25*time.Second)))
-		if got := pushWithDelay(t, gates, c, true, slices.Repeat([]int{100}, 100)...); len(got) != 100 {
+		if got := pushWithDelay(t, limiters, c, true, slices.Repeat([]int{100}, 100)...); len(got) != 100 {
 			t.Errorf("%d gateways admitted %d of 100 batches", n, len(got))
 		}
 		// 20,000 tokens take 30 seconds beyond the burst.
-		gates[0].Status(t.Context(), c, start.Add(29*time.Second))
-		if level := gates[0].shard(c.ID).all()[c.ID].acc.buckets[limitMessages].Level; level >= 0 {
+		limiters[0].Status(t.Context(), c, start.Add(29*time.Second))
+		if level := limiters[0].shard(c.ID).all()[c.ID].acc.buckets[limitMessages].Level; level >= 0 {
 			t.Errorf("%d gateways: the level is %d after 29 seconds, want a debt", n, level)
 		}
 	}

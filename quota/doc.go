@@ -21,13 +21,13 @@
 //
 // A plan allows 10 messages per second with a burst of 20. The bucket has 5 tokens, and a push of 15 messages arrives.
 //
-//  1. Gate.Admit (limiter.go) passes the request to the backend, which locks the cluster's ledger: the mutex around its
+//  1. Limiter.Admit (limiter.go) passes the request to the backend, which locks the cluster's ledger: the mutex around its
 //     account of balances. The Redis backend first runs the script in internal/decide and copies its reply into the account.
-//  2. Gate.decide calls decision.run (order.go), which checks the limits one by one. Checks take nothing, so a refusal has
+//  2. Limiter.decide calls decision.run (order.go), which checks the limits one by one. Checks take nothing, so a refusal has
 //     nothing to undo.
 //  3. The request rate passes. The message rate lacks 10 tokens, so its rule (limit_rate.go) builds a 429 with a wait of
 //     one second.
-//  4. Gate.completeRefusal (waitlist.go) stores a ticket for the retry, and extends the wait if other requests are ahead.
+//  4. Limiter.completeRefusal (waitlist.go) stores a ticket for the retry, and extends the wait if other requests are ahead.
 //     If Ask.DelayUntil allows it, the caller gets a Delay instead, sleeps and calls Admit again.
 //
 // Had every limit passed, decision.commit, which cannot fail, would have taken the tokens, and Admit would have returned an

@@ -17,8 +17,8 @@ func TestARaisedRateCountsFromTheEdit(t *testing.T) {
 		setRate := func(rate float64) {
 			c = edited(c, messageRate(rate, 100))
 			key = &plans.Key{ID: keyID, LimitedAs: keyID, Cluster: c, Limits: &plans.KeyLimits{MessagesPerSecond: &rate, MessagesBurst: new(100.0)}}
-			g.(*Gate).ApplyLimits(plans.NewSnapshot(plans.Contents{Clusters: []*plans.Cluster{c}, Keys: []*plans.Key{key}}), start)
-			if f := g.(*Gate).fleet(); f != nil {
+			g.(*Limiter).ApplyLimits(plans.NewSnapshot(plans.Contents{Clusters: []*plans.Cluster{c}, Keys: []*plans.Key{key}}), start)
+			if f := g.(*Limiter).fleet(); f != nil {
 				f.pipe.Wait()
 			}
 		}

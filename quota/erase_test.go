@@ -18,7 +18,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 	t.Parallel()
 	options := redistest.Options(t)
 	w := newFleetWorld(t, options, false)
-	g := w.gate(new(fakeSeeder))
+	g := w.limiter(new(fakeSeeder))
 	client := redis.NewClient(options)
 	defer client.Close()
 	dump := func(c *plans.Cluster) map[string]string {
@@ -90,7 +90,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 // A gateway that is alone has nothing elsewhere.
 func TestEraseWithoutRedisForgets(t *testing.T) {
 	t.Parallel()
-	g := testGate()
+	g := testLimiter()
 	c := clusterWith(func(l *plans.Limits) { l.RequestsPerSecond, l.RequestsBurst = new(1.0), new(1.0) })
 	admit(t, g, c, &Ask{Cost: wire.CostRequest}, start)
 	if err := g.Erase(t.Context(), c.ID); err != nil {

@@ -18,7 +18,7 @@ import (
 // measure tells the fleet, by its first gateway, what a broker has measured now.
 func (o *usageTest) measure(bytes int64) {
 	o.t.Helper()
-	g := o.gates[0]
+	g := o.limiters[0]
 	g.Measured(o.cluster, Usage{RetainedBytes: bytes, ComputedAt: o.now.Add(-time.Hour), Since: o.now})
 	if g.fleet() != nil {
 		heard(g)
@@ -39,7 +39,7 @@ func TestRetainedBytesAreSharedByTheFleet(t *testing.T) {
 		if stored < 29_000 {
 			t.Fatalf("%d bytes are stored, want 29000 at least", stored)
 		}
-		for i, g := range o.gates {
+		for i, g := range o.limiters {
 			err := refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 			if err.Limit.Limit != 30_000 || err.Limit.Used < 29_000 {
 				t.Errorf("gateway %d says %+v", i, err.Limit)
@@ -53,17 +53,17 @@ func TestBytesInFlightCountForTheFleet(t *testing.T) {
 	eachUsageTest(t, false, retained(100), func(t *testing.T, o *usageTest) {
 		o.measure(0)
 		var open []*Admission
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			if a, _, err := g.Admit(o.cluster, bytesOf(60), o.now); err == nil {
 				open = append(open, a)
 			}
 		}
-		if want := min(2, len(o.gates)); len(open) != want {
+		if want := min(2, len(o.limiters)); len(open) != want {
 			t.Fatalf("%d requests of 60 bytes are in flight under a cap of 100, want %d", len(open), want)
 		}
-		last := o.gates[len(o.gates)-1]
+		last := o.limiters[len(o.limiters)-1]
 		for i, a := range open {
-			o.gates[i].Refund(a, o.now)
+			o.limiters[i].Refund(a, o.now)
 		}
 		o.pass(time.Second)
 		if !o.offer(last, 1, 10) {
@@ -81,7 +81,7 @@ func TestAFleetsBlockEndsAt90Percent(t *testing.T) {
 		}{{999, false}, {1000, true}, {950, true}, {901, true}, {900, false}, {980, false}, {1001, true}, {0, false}} {
 			o.pass(5 * time.Second)
 			o.measure(step.bytes)
-			for i, g := range o.gates {
+			for i, g := range o.limiters {
 				a, _, err := g.Admit(o.cluster, bytesOf(0), o.now)
 				if full := err != nil; full != step.full {
 					t.Fatalf("gateway %d at %d bytes: refused %v, want %v", i, step.bytes, full, step.full)
@@ -102,7 +102,7 @@ func TestAFleetsBlockEndsAt90Percent(t *testing.T) {
 func TestMeasurementIncludesEarlierPushes(t *testing.T) {
 	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
 		o.measure(500)
-		g, last := o.gates[0], o.gates[len(o.gates)-1]
+		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
 		o.now = o.now.Add(time.Second)
 		if !o.offer(last, 1, 480) {
 			t.Fatal("refused at 500 of 1000")
@@ -132,9 +132,9 @@ func TestMeasurementIncludesEarlierPushes(t *testing.T) {
 func TestAFleetsCapIsEdited(t *testing.T) {
 	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
 		o.measure(1000)
-		refused(t, o.gates[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+		refused(t, o.limiters[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		o.cluster = edited(o.cluster, retained(1050))
-		for i, g := range o.gates {
+		for i, g := range o.limiters {
 			if a, _, err := g.Admit(o.cluster, bytesOf(1), o.now); err != nil {
 				t.Errorf("gateway %d refused under a larger cap: %v", i, err)
 			} else {
@@ -142,7 +142,7 @@ func TestAFleetsCapIsEdited(t *testing.T) {
 			}
 		}
 		o.cluster = edited(o.cluster, retained(1000))
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		}
 	}, 1, 3)
@@ -157,15 +157,15 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 				o.measure(9000)
-				for o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10) {
+				for o.offer(o.limiters[o.random.IntN(len(o.limiters))], 1, 10) {
 				}
 				stored := o.stored
-				for _, g := range o.gates {
+				for _, g := range o.limiters {
 					o.offer(g, 1, 10) // each has heard
 				}
 				fault[0](o.server)
 				for range 10 {
-					for i, g := range o.gates {
+					for i, g := range o.limiters {
 						if o.offer(g, 1, 10) {
 							t.Fatalf("gateway %d let a push in", i)
 						}
@@ -174,17 +174,17 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 				}
 				fault[1](o.server)
 				o.pass(2 * time.Second)
-				for _, g := range o.gates {
+				for _, g := range o.limiters {
 					o.offer(g, 1, 10)
 				}
 				if o.stored != stored {
 					t.Errorf("%d messages were let in", o.stored-stored)
 				}
 				o.measure(10_000)
-				refused(t, o.gates[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+				refused(t, o.limiters[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 				o.pass(5 * time.Second)
 				o.measure(5000)
-				if !o.offer(o.gates[len(o.gates)-1], 1, 10) {
+				if !o.offer(o.limiters[len(o.limiters)-1], 1, 10) {
 					t.Error("the block does not end")
 				}
 			}, 1, 3)
@@ -194,16 +194,16 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 
 // withRedisPaused runs a function while Redis is paused, and returns when the gateways have reported to it again.
 func (o *usageTest) withRedisPaused(during func()) {
-	for _, g := range o.gates {
+	for _, g := range o.limiters {
 		o.offer(g, 1, 0) // so that each knows the usage
 	}
-	setBudget(faultBudget, o.gates...)
+	setBudget(faultBudget, o.limiters...)
 	o.server.Pause()
 	during()
 	o.pass(time.Second)
-	setBudget(testBudget, o.gates...)
+	setBudget(testBudget, o.limiters...)
 	o.server.Resume()
-	for _, g := range o.gates {
+	for _, g := range o.limiters {
 		for !g.fleet().connected() {
 			o.pass(100 * time.Millisecond)
 		}
@@ -215,21 +215,21 @@ func (o *usageTest) withRedisPaused(during func()) {
 func TestDegradedUsageCountsAfterRedisRecovers(t *testing.T) {
 	for rule, meanwhile := range map[string]func(*usageTest){
 		"a gateway heard that the cluster is full": func(o *usageTest) {
-			o.offer(o.gates[0], 1, 0) // by which it finds out that Redis is unavailable
-			o.gates[0].Measured(o.cluster, Usage{RetainedBytes: 10_000, ComputedAt: o.now})
+			o.offer(o.limiters[0], 1, 0) // by which it finds out that Redis is unavailable
+			o.limiters[0].Measured(o.cluster, Usage{RetainedBytes: 10_000, ComputedAt: o.now})
 		},
-		"a gateway stored what was left": func(o *usageTest) { o.offer(o.gates[0], 1, 1000) },
+		"a gateway stored what was left": func(o *usageTest) { o.offer(o.limiters[0], 1, 1000) },
 		"it was stored and measured": func(o *usageTest) {
-			o.offer(o.gates[0], 1, 1000)
+			o.offer(o.limiters[0], 1, 1000)
 			o.pass(time.Second)
-			o.gates[0].Measured(o.cluster, Usage{RetainedBytes: 10_000, ComputedAt: o.now})
+			o.limiters[0].Measured(o.cluster, Usage{RetainedBytes: 10_000, ComputedAt: o.now})
 		},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 				o.measure(9000)
 				o.withRedisPaused(func() { meanwhile(o) })
-				for i, g := range o.gates {
+				for i, g := range o.limiters {
 					if o.offer(g, 1, 10) {
 						t.Errorf("gateway %d lets a push in", i)
 					}
@@ -246,7 +246,7 @@ func TestAMeasurementDuringAnOutageCountsEachPushOnce(t *testing.T) {
 			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 				push := func(gateway int, bytes int64) {
 					t.Helper()
-					if !o.offer(o.gates[gateway%3], 1, bytes) {
+					if !o.offer(o.limiters[gateway%3], 1, bytes) {
 						t.Fatalf("gateway %d refuses a push of %d bytes below the limit", gateway%3, bytes)
 					}
 				}
@@ -257,13 +257,13 @@ func TestAMeasurementDuringAnOutageCountsEachPushOnce(t *testing.T) {
 					}
 					push(measuring, 300)
 					o.pass(time.Second)
-					o.gates[measuring].Measured(o.cluster, Usage{RetainedBytes: 9300, ComputedAt: o.now})
+					o.limiters[measuring].Measured(o.cluster, Usage{RetainedBytes: 9300, ComputedAt: o.now})
 					push(measuring+1, 300)
 					push(measuring+2, 300)
 				})
 				push(0, 100)
 				o.pass(time.Second)
-				for _, g := range o.gates {
+				for _, g := range o.limiters {
 					_ = refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 				}
 			}, 3)
@@ -276,17 +276,17 @@ func TestBytesFreedDuringAnOutageAreAvailableAfterIt(t *testing.T) {
 	eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 		o.measure(9000)
 		o.withRedisPaused(func() {
-			for _, g := range o.gates {
-				if !o.offer(g, 1, 1200/int64(len(o.gates))) {
+			for _, g := range o.limiters {
+				if !o.offer(g, 1, 1200/int64(len(o.limiters))) {
 					t.Fatal("the first push of the outage is refused")
 				}
 			}
 			o.pass(time.Second)
-			for _, g := range o.gates {
+			for _, g := range o.limiters {
 				g.Measured(o.cluster, Usage{RetainedBytes: 9000, ComputedAt: o.now})
 			}
 		})
-		for i, g := range o.gates {
+		for i, g := range o.limiters {
 			if !o.offer(g, 1, 10) {
 				t.Errorf("gateway %d refuses a push at 9000 of 10000 bytes", i)
 			}
@@ -298,15 +298,15 @@ func TestBytesFreedDuringAnOutageAreAvailableAfterIt(t *testing.T) {
 func TestBytesAreSharedOutWithoutRedis(t *testing.T) {
 	eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 		o.measure(1000)
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			o.offer(g, 1, 0)
 		}
 		o.server.Kill()
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			for o.offer(g, 1, 10) {
 			}
 		}
-		if stored := 1000 + 10*o.stored; stored > 10_000+int64(10*len(o.gates)) || stored < 9900 {
+		if stored := 1000 + 10*o.stored; stored > 10_000+int64(10*len(o.limiters)) || stored < 9900 {
 			t.Errorf("%d bytes are stored, want 9900 to a request of each above 10000", stored)
 		}
 	}, 1, 3)
@@ -318,13 +318,13 @@ func TestOneGatewayMeasuresForTheFleet(t *testing.T) {
 	w := newFleetWorld(t, redistest.Options(t), false)
 	now := start
 	w.now = func() time.Time { return now }
-	gates := []*Gate{w.gate(nil), w.gate(nil), w.gate(nil)}
+	limiters := []*Limiter{w.limiter(nil), w.limiter(nil), w.limiter(nil)}
 	clusters := []uuid.UUID{uuid.New(), uuid.New(), uuid.New()}
 	const interval = 5 * time.Second
 	round := func(alive ...int) (asked []int) {
 		t.Helper()
 		for _, i := range alive {
-			ids, since := gates[i].UsageDuty(context.Background(), "c1", clusters[i:i+1], interval)
+			ids, since := limiters[i].UsageDuty(context.Background(), "c1", clusters[i:i+1], interval)
 			if !since.Equal(now) {
 				t.Fatalf("the measure is of %v, want %v", since, now)
 			}
@@ -351,15 +351,15 @@ func TestOneGatewayMeasuresForTheFleet(t *testing.T) {
 	want(round(1, 2, 0), 0)
 	want(round(1, 2)) // 0 may be late
 	want(round(1, 2), 1)
-	gates[1].UsageFailed(context.Background(), "c1")
+	limiters[1].UsageFailed(context.Background(), "c1")
 	want(round(2, 1), 2)
 	now = now.Add(2 * time.Minute)
-	ids, _ := gates[2].UsageDuty(context.Background(), "c1", clusters[2:], interval)
+	ids, _ := limiters[2].UsageDuty(context.Background(), "c1", clusters[2:], interval)
 	if len(ids) != 1 || ids[0] != clusters[2] {
 		t.Errorf("after two minutes %v are asked for, want only what is in use", ids)
 	}
-	gates[0].fleet().pipe.Fail(redispipe.ErrUnavailable)
-	ids, since := gates[0].UsageDuty(context.Background(), "c1", clusters[:1], interval)
+	limiters[0].fleet().pipe.Fail(redispipe.ErrUnavailable)
+	ids, since := limiters[0].UsageDuty(context.Background(), "c1", clusters[:1], interval)
 	if len(ids) != 1 || !since.IsZero() {
 		t.Errorf("without Redis a gateway asks for %v as of %v, want its own", ids, since)
 	}
@@ -387,12 +387,12 @@ func (s *scales) Measure(context.Context, *plans.Cluster) (Usage, error) {
 func TestRefusalOnAnEstimateTriggersAMeasurement(t *testing.T) {
 	eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
 		broker := &scales{bytes: 9000}
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			g.measurer = broker
 		}
 		o.measure(9000)
-		last := o.gates[len(o.gates)-1]
-		for o.offer(o.gates[0], 1, 500) {
+		last := o.limiters[len(o.limiters)-1]
+		for o.offer(o.limiters[0], 1, 500) {
 		}
 		asked := broker.asked
 		broker.bytes = 5000 // a queue was deleted
@@ -425,7 +425,7 @@ func TestRefusalOnAnEstimateTriggersAMeasurement(t *testing.T) {
 func TestBytesThatRedisLostAreMeasuredFirst(t *testing.T) {
 	eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 		broker := &scales{}
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			g.measurer = broker
 			if !o.offer(g, 1, 10) {
 				t.Fatal("an empty cluster is full")
@@ -433,7 +433,7 @@ func TestBytesThatRedisLostAreMeasuredFirst(t *testing.T) {
 		}
 		broker.bytes = 10_000
 		o.server.Do("FLUSHALL")
-		for i, g := range o.gates {
+		for i, g := range o.limiters {
 			if o.offer(g, 1, 10) {
 				t.Errorf("gateway %d lets a push in", i)
 			}
@@ -443,7 +443,7 @@ func TestBytesThatRedisLostAreMeasuredFirst(t *testing.T) {
 		broker.bytes = 0
 		o.server.Do("FLUSHALL")
 		for range 3 {
-			o.offer(o.gates[0], 1, 10)
+			o.offer(o.limiters[0], 1, 10)
 		}
 		if broker.asked != 1 {
 			t.Errorf("brokers that do not answer were asked %d times at once, want once", broker.asked)
@@ -460,12 +460,12 @@ func TestOnlyAMeasurementBlocksACluster(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
 				broker := &scales{bytes: 9000, now: func() time.Time { return o.now }}
-				for _, g := range o.gates {
+				for _, g := range o.limiters {
 					g.measurer = broker
 				}
 				wantRefused := func(when string, want bool) {
 					t.Helper()
-					for i, g := range o.gates {
+					for i, g := range o.limiters {
 						if got := !o.offer(g, 1, 10); got != want {
 							t.Fatalf("%s, gateway %d: refused %t, want %t", when, i, got, want)
 						}
@@ -473,18 +473,18 @@ func TestOnlyAMeasurementBlocksACluster(t *testing.T) {
 				}
 				measure := func(bytes int64) {
 					o.pass(5 * time.Second)
-					o.gates[0].Measured(o.cluster, Usage{RetainedBytes: bytes, ComputedAt: o.now, Since: o.now})
+					o.limiters[0].Measured(o.cluster, Usage{RetainedBytes: bytes, ComputedAt: o.now, Since: o.now})
 					if o.world != nil {
-						heard(o.gates[0])
+						heard(o.limiters[0])
 					}
 				}
 				measure(9000)
 				wantRefused("before the outage", false)
-				for o.offer(o.gates[0], 1, 500) {
+				for o.offer(o.limiters[0], 1, 500) {
 				}
 
 				broker.broken, broker.asked = true, 0
-				last := o.gates[len(o.gates)-1]
+				last := o.limiters[len(o.limiters)-1]
 				for range 4 {
 					o.pass(time.Second)
 					wantRefused("during the outage", true)
@@ -515,7 +515,7 @@ func TestOnlyAMeasurementBlocksACluster(t *testing.T) {
 // An estimate that only what is in flight has brought to the cap blocks nobody for longer than it stands.
 func TestBytesInFlightDoNotBlockTheCluster(t *testing.T) {
 	eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
-		g := o.gates[0]
+		g := o.limiters[0]
 		g.measurer = &scales{broken: true}
 		o.measure(9500)
 		a := admit(t, g, o.cluster, bytesOf(600), o.now)

@@ -14,21 +14,21 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// pairOfGates is two gateways over one Redis and one broker's listing.
-func pairOfGates(t *testing.T, pairs ...Pair) (a, b *Gate, names *fakeSeeder) {
+// pairOfLimiters is two gateways over one Redis and one broker's listing.
+func pairOfLimiters(t *testing.T, pairs ...Pair) (a, b *Limiter, names *fakeSeeder) {
 	t.Helper()
 	w := newFleetWorld(t, redistest.Options(t), true)
 	names = new(fakeSeeder)
 	names.set(pairs...)
-	return w.gate(names), w.gate(names), names
+	return w.limiter(names), w.limiter(names), names
 }
 
 // heard waits until Redis has heard what a gateway says without waiting.
-func heard(g *Gate) { g.fleet().pipe.Wait() }
+func heard(g *Limiter) { g.fleet().pipe.Wait() }
 
 func TestSlotsAreSharedByTheFleet(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(3)) })
 	first := admit(t, a, c, waitingPop(start.Add(20*time.Second)), start)
 	admit(t, a, c, waitingPop(start.Add(30*time.Second)), start)
@@ -45,7 +45,7 @@ func TestSlotsAreSharedByTheFleet(t *testing.T) {
 // A gateway that no longer beats holds no slots, and one that does keeps them however long a poll is.
 func TestSlotsOfADeadGatewayExpire(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
 	admit(t, a, c, waitingPop(start.Add(10*time.Minute)), start)
 	admit(t, b, c, waitingPop(start.Add(10*time.Minute)), start)
@@ -65,7 +65,7 @@ func TestSlotsOfADeadGatewayExpire(t *testing.T) {
 // A slot that outlives its poll, since the word of its end was lost, goes ten seconds after the deadline.
 func TestALostReleaseEndsWithTheDeadline(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(1)) })
 	poll := admit(t, a, c, waitingPop(start.Add(time.Second)), start)
 	poll.slot = 0 // nobody says that it ends
@@ -79,7 +79,7 @@ func TestSlotsAreComparedAndRepaired(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	w := newFleetWorld(t, server.Options(), false)
-	a, b := w.gate(nil), w.gate(nil)
+	a, b := w.limiter(nil), w.limiter(nil)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(300)) })
 	for range 300 { // more than one call takes
 		admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
@@ -111,7 +111,7 @@ func TestSlotsAreComparedAndRepaired(t *testing.T) {
 // Polls that a gateway let in while Redis was unavailable count when it is back.
 func TestPollsParkedDuringAnOutageCountAfterwards(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
 	a.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	poll := admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
@@ -125,9 +125,9 @@ func TestPollsParkedDuringAnOutageCountAfterwards(t *testing.T) {
 	admit(t, b, c, waitingPop(start.Add(time.Hour)), start)
 }
 
-func seedAll(t *testing.T, c *plans.Cluster, gates ...*Gate) {
+func seedAll(t *testing.T, c *plans.Cluster, limiters ...*Limiter) {
 	t.Helper()
-	for _, g := range gates {
+	for _, g := range limiters {
 		if err := g.EnsureSeeded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +137,7 @@ func seedAll(t *testing.T, c *plans.Cluster, gates ...*Gate) {
 // The caps are the fleet's: what one gateway reserves counts at the other, and what it gives back does not.
 func TestNamesAreSharedByTheFleet(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t, Pair{"q0", "p0"})
+	a, b, _ := pairOfLimiters(t, Pair{"q0", "p0"})
 	c := clusterWith(counted(2, 2))
 	seedAll(t, c, a, b)
 	held := admit(t, a, c, push(1, Pair{"q1", "p"}), start)
@@ -154,7 +154,7 @@ func TestNamesAreSharedByTheFleet(t *testing.T) {
 // A deletion is free at once for every gateway, and none believes in the queue any more.
 func TestADeletionFreesForTheFleet(t *testing.T) {
 	t.Parallel()
-	a, b, names := pairOfGates(t, Pair{"q0", "p0"}, Pair{"q1", "p0"})
+	a, b, names := pairOfLimiters(t, Pair{"q0", "p0"}, Pair{"q1", "p0"})
 	c := clusterWith(counted(2, 1))
 	seedAll(t, c, a, b)
 	refused(t, b, c, push(1, Pair{"q2", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
@@ -170,7 +170,7 @@ func TestADeletionFreesForTheFleet(t *testing.T) {
 // Reservations of a gateway that died are free after a minute.
 func TestReservationsOfADeadGatewayExpire(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(counted(1, 5))
 	seedAll(t, c, a, b)
 	admit(t, a, c, push(1, Pair{"q1", "p"}), start)
@@ -186,7 +186,7 @@ func TestCountsThatRedisLostAreNotFree(t *testing.T) {
 	names := new(fakeSeeder)
 	names.set(Pair{"q0", ""}, Pair{"q1", ""})
 	clock := start
-	a := w.gate(names, WithClock(func() time.Time { return clock }))
+	a := w.limiter(names, WithClock(func() time.Time { return clock }))
 	c := clusterWith(counted(2, 2))
 	seedAll(t, c, a)
 	server.Do("FLUSHALL")
@@ -197,14 +197,14 @@ func TestCountsThatRedisLostAreNotFree(t *testing.T) {
 	if names.calls() != before+1 {
 		t.Fatal("the counts were not listed anew")
 	}
-	b := w.gate(nil) // without a listing of its own: Redis knows
+	b := w.limiter(nil) // without a listing of its own: Redis knows
 	refused(t, b, c, push(1, Pair{"q2", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 }
 
 // A batch with thousands of new names goes in parts, and is let in or refused as a whole; its rate is asked first.
 func TestABatchWithThousandsOfNewNames(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(limits(counted(40, 100), messageRate(1e6, 1e6)))
 	seedAll(t, c, a, b)
 	many := func(queues, partitions int) *Ask {
@@ -240,7 +240,7 @@ func TestABatchWithThousandsOfNewNames(t *testing.T) {
 // A listing removes from Redis what brokers no longer have, and keeps what was confirmed while it ran.
 func TestListingCorrectsNamesInRedis(t *testing.T) {
 	t.Parallel()
-	a, b, names := pairOfGates(t, Pair{"gone", "p"}, Pair{"q", "gone"}, Pair{"q", "here"})
+	a, b, names := pairOfLimiters(t, Pair{"gone", "p"}, Pair{"q", "gone"}, Pair{"q", "here"})
 	c := clusterWith(limits(counted(2, 2), requestRate(100, 100)))
 	seedAll(t, c, a)
 	refused(t, a, c, push(1, Pair{"new", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
@@ -259,7 +259,7 @@ func TestABatchWithThousandsOfNewNamesDoesNotBlockRedis(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	w := newFleetWorld(t, server.Options(), true)
-	g := w.gate(new(fakeSeeder))
+	g := w.limiter(new(fakeSeeder))
 	c := clusterWith(counted(40, 5000))
 	seedAll(t, c, g)
 	server.Do("CONFIG", "SET", "slowlog-log-slower-than", "0")

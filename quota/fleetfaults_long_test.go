@@ -42,14 +42,14 @@ func TestFleetKeepsAdmittingWithoutRedis(t *testing.T) {
 				r.plan(200, 400)
 				r.run(time.Second)
 				if fault.silent {
-					setBudget(faultBudget, r.gates...)
+					setBudget(faultBudget, r.limiters...)
 				}
 				fault.begin(r.server)
 				r.run(2 * time.Second)
-				setBudget(testBudget, r.gates...)
+				setBudget(testBudget, r.limiters...)
 				fault.end(r.server)
 				r.run(2 * time.Second)
-				for i, g := range r.gates {
+				for i, g := range r.limiters {
 					if !g.fleet().connected() {
 						t.Errorf("gateway %d has not come back", i)
 					}
@@ -90,17 +90,17 @@ func TestAGatewayIsCutOff(t *testing.T) {
 
 					r.plan(200, 400)
 					r.run(time.Second)
-					setBudget(faultBudget, r.gates[2])
+					setBudget(faultBudget, r.limiters[2])
 					fault(link)
 					r.run(cut.lasts)
-					missing, dead := r.gates[0].fleet().missing.Load() == 1, r.gates[0].fleet().dead.Load() == 1
-					if r.gates[2].fleet().connected() || missing == cut.dead || dead != cut.dead {
-						t.Fatalf("cut off: %v, missing: %v, dead: %v", !r.gates[2].fleet().connected(), missing, dead)
+					missing, dead := r.limiters[0].fleet().missing.Load() == 1, r.limiters[0].fleet().dead.Load() == 1
+					if r.limiters[2].fleet().connected() || missing == cut.dead || dead != cut.dead {
+						t.Fatalf("cut off: %v, missing: %v, dead: %v", !r.limiters[2].fleet().connected(), missing, dead)
 					}
-					setBudget(testBudget, r.gates[2])
+					setBudget(testBudget, r.limiters[2])
 					link.Heal()
 					r.run(2 * time.Second)
-					if f := r.gates[0].fleet(); !r.gates[2].fleet().connected() || f.missing.Load()+f.dead.Load() != 0 {
+					if f := r.limiters[0].fleet(); !r.limiters[2].fleet().connected() || f.missing.Load()+f.dead.Load() != 0 {
 						t.Fatal("the gateway has not come back")
 					}
 					r.checkAdmitted(cut.over, 0.9)

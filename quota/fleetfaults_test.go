@@ -29,7 +29,7 @@ func TestBatchAboveTheDegradedShareAccumulatesTokens(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4
-	g := w.gate(nil)
+	g := w.limiter(nil)
 	g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	c := clusterWith(messageRate(40, 80)) // a part is 10 a second, 20 at once
 	refused(t, g, c, push(81), start, wire.BatchExceedsBurst, plans.LimitMessages)
@@ -61,7 +61,7 @@ func TestSavedUpTokensEndWithTheOutage(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4
-	g := w.gate(nil)
+	g := w.limiter(nil)
 	g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	c := clusterWith(messageRate(40, 80))
 	limit := func(n int, now time.Time) float64 {
@@ -100,14 +100,14 @@ func TestBatchesAboveTheDegradedShareStayWithinThePlan(t *testing.T) {
 	eachFleet(t, true, func(t *testing.T, r *fleetRun) {
 		const rate, burst = 40, 80
 		r.cluster = clusterWith(messageRate(rate, burst))
-		for _, g := range r.gates {
+		for _, g := range r.limiters {
 			g.Refund(admit(t, g, r.cluster, push(1), start), start)
 			heard(g)
 		}
 		r.server.Kill()
-		admitted, turns := 0, make([]time.Time, len(r.gates))
+		admitted, turns := 0, make([]time.Time, len(r.limiters))
 		for now := start; now.Before(start.Add(time.Minute)); now = now.Add(stepOfRun) {
-			for i, g := range r.gates {
+			for i, g := range r.limiters {
 				if now.Before(turns[i]) {
 					continue
 				}

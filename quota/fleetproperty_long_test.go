@@ -14,7 +14,7 @@ func newLinkedRun(t *testing.T, w *fleetWorld, link *redistest.Link) *fleetRun {
 	t.Helper()
 	r := newFleetRun(t, w, 2)
 	w.redis = link.Options()
-	r.gates = append(r.gates, w.gate(nil))
+	r.limiters = append(r.limiters, w.limiter(nil))
 	r.meet()
 	return r
 }
@@ -25,7 +25,7 @@ func TestAFleetAdmitsThePlanAndAllOfIt(t *testing.T) {
 		r.plan(400, 400)
 		r.run(6 * time.Second)
 		least := 0.99
-		if r.gates[0].fleet().leases {
+		if r.limiters[0].fleet().leases {
 			least = 0.95
 		}
 		r.checkAdmitted(0, least)
@@ -39,19 +39,19 @@ func TestAGatewayDies(t *testing.T) {
 		r.plan(90, 180)
 		r.offered = 4 // what is sent to the dead one is lost
 		r.run(10 * time.Second)
-		if len(r.gates) > 1 {
+		if len(r.limiters) > 1 {
 			r.dead[1] = true
 		}
 		r.run(5 * time.Second)
-		if want := int64(len(r.dead)); r.gates[0].fleet().missing.Load() != want {
-			t.Fatalf("%d gateways are missing, want %d", r.gates[0].fleet().missing.Load(), want)
+		if want := int64(len(r.dead)); r.limiters[0].fleet().missing.Load() != want {
+			t.Fatalf("%d gateways are missing, want %d", r.limiters[0].fleet().missing.Load(), want)
 		}
 		r.run(45 * time.Second)
-		if r.gates[0].fleet().missing.Load() != 0 {
+		if r.limiters[0].fleet().missing.Load() != 0 {
 			t.Fatal("a dead gateway is missed after three quarters of a minute")
 		}
 		least := 0.99
-		if r.gates[0].fleet().leases {
+		if r.limiters[0].fleet().leases {
 			least = 0.95
 		}
 		r.checkAdmitted(0, least)

@@ -51,7 +51,7 @@ func (r *referee) edit(now time.Time, rate, burst float64) {
 type fleetRun struct {
 	t        *testing.T
 	server   *redistest.Server // nil: the shared one
-	gates    []*Gate
+	limiters []*Limiter
 	dead     map[int]bool
 	cluster  *plans.Cluster
 	requests *referee
@@ -68,7 +68,7 @@ func newFleetRun(t *testing.T, w *fleetWorld, gateways int) *fleetRun {
 		t: t, dead: map[int]bool{}, offered: 2, now: start, batch: 2, random: rand.New(rand.NewPCG(uint64(gateways), 7)),
 	}
 	for range gateways {
-		r.gates = append(r.gates, w.gate(nil))
+		r.limiters = append(r.limiters, w.limiter(nil))
 	}
 	return r
 }
@@ -76,7 +76,7 @@ func newFleetRun(t *testing.T, w *fleetWorld, gateways int) *fleetRun {
 // meet lets all gateways know of each other.
 func (r *fleetRun) meet() {
 	for range 2 {
-		for _, g := range r.gates {
+		for _, g := range r.limiters {
 			g.fleet().beat(start)
 		}
 	}
@@ -103,7 +103,7 @@ func (r *fleetRun) run(d time.Duration) {
 	for end := r.now.Add(d); r.now.Before(end); {
 		r.now = r.now.Add(stepOfRun)
 		whole := r.now.Sub(start)%beatEvery == 0
-		for i, g := range r.gates {
+		for i, g := range r.limiters {
 			if r.dead[i] {
 				continue
 			}
@@ -117,18 +117,18 @@ func (r *fleetRun) run(d time.Duration) {
 		}
 		asks := r.offered * r.requests.rate * stepOfRun.Seconds()
 		for n := int(asks + r.random.Float64()); n > 0; n-- {
-			i := r.random.IntN(len(r.gates))
+			i := r.random.IntN(len(r.limiters))
 			if r.dead[i] {
 				continue
 			}
-			r.ask(r.gates[i])
+			r.ask(r.limiters[i])
 		}
 	}
 	r.requests.pass(r.now)
 	r.messages.pass(r.now)
 }
 
-func (r *fleetRun) ask(g *Gate) {
+func (r *fleetRun) ask(g *Limiter) {
 	r.t.Helper()
 	ask := &Ask{Cost: wire.CostRequest}
 	if r.random.IntN(2) == 0 {
@@ -208,7 +208,7 @@ func TestABurstAfterQuietHoldsTheLeasesToo(t *testing.T) {
 			r.run(300 * time.Millisecond)
 		}
 		r.checkAdmitted(0, 0.4)
-		if f := r.gates[0].fleet(); f.leases != (value(t, f.stats.leased) > 0.1*value(t, f.stats.redis)) {
+		if f := r.limiters[0].fleet(); f.leases != (value(t, f.stats.leased) > 0.1*value(t, f.stats.redis)) {
 			t.Errorf("%v requests decided by leases, %v in Redis", value(t, f.stats.leased), value(t, f.stats.redis))
 		}
 	})
@@ -238,7 +238,7 @@ func TestARestartGivesNoTokens(t *testing.T) {
 			c := clusterWith(limits(requestRate(0.001, burst), messageRate(0.001, 2*burst)))
 			admitted := 0
 			for life := range 3 {
-				g := w.gate(nil)
+				g := w.limiter(nil)
 				for range burst {
 					if a, _, err := g.Admit(c, push(2), start); err == nil {
 						g.Settle(a, Outcome{Stored: true}, start)
@@ -298,7 +298,7 @@ func TestReservedTokensAreDroppedWhenTheGatewayReturns(t *testing.T) {
 func TestDebtIsNotForgivenByIdling(t *testing.T) {
 	eachFleet(t, false, func(t *testing.T, r *fleetRun) {
 		c := clusterWith(messageRate(10, 20))
-		first, last := r.gates[0], r.gates[len(r.gates)-1]
+		first, last := r.limiters[0], r.limiters[len(r.limiters)-1]
 		first.Settle(admit(t, first, c, pop(), start), Outcome{Delivered: 120}, start)
 		first.fleet().pipe.Wait()
 		err := refused(t, last, c, push(1), start, wire.RateLimited, plans.LimitMessages)
@@ -318,7 +318,7 @@ func TestConcurrentClientsOfAFleetAreAdmittedWithinTenAttempts(t *testing.T) {
 		var all crowd
 		for i := range 200 {
 			all = append(all, &caller{at: start, step: func(who *caller) {
-				g := r.gates[(i+7*who.attempts)%len(r.gates)]
+				g := r.limiters[(i+7*who.attempts)%len(r.limiters)]
 				who.attempts++
 				_, err := g.AskHead(c, nil, wire.CostDelivery, who.at)
 				if err == nil {
@@ -344,8 +344,8 @@ func TestConcurrentClientsOfAFleetAreAdmittedWithinTenAttempts(t *testing.T) {
 const faultBudget = 250 * time.Millisecond
 
 // setBudget is how long gateways wait for Redis from now on.
-func setBudget(d time.Duration, gates ...*Gate) {
-	for _, g := range gates {
+func setBudget(d time.Duration, limiters ...*Limiter) {
+	for _, g := range limiters {
 		heard(g)
 		g.fleet().pipe.Budget = d
 	}

@@ -26,7 +26,7 @@ func TestGatewayStartingDegradedUsesTheSavedFleetSize(t *testing.T) {
 			t.Parallel()
 			w := newFleetWorld(t, redistest.Options(t), true)
 			w.size, w.known = test.size, test.known
-			g := w.gate(nil)
+			g := w.limiter(nil)
 			g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 			c := clusterWith(requestRate(16, 16))
 			for range 16 / test.part {
@@ -48,12 +48,12 @@ func TestTheNumberOfGatewaysIsRemembered(t *testing.T) {
 		told = append(told, n)
 		return errors.New("the disk is full") // which is no reason to go on trying
 	}
-	g := w.gate(nil)
+	g := w.limiter(nil)
 	w.known, w.remember = 0, nil
 	g.fleet().beats.seenAt = start
-	beat := func(after time.Duration, gates ...*Gate) {
+	beat := func(after time.Duration, limiters ...*Limiter) {
 		for range 2 {
-			for _, other := range gates {
+			for _, other := range limiters {
 				other.fleet().beat(start.Add(after))
 			}
 		}
@@ -66,7 +66,7 @@ func TestTheNumberOfGatewaysIsRemembered(t *testing.T) {
 	}
 	beat(0, g)
 	expect("three are believed at first")
-	others := []*Gate{w.gate(nil), w.gate(nil), w.gate(nil)}
+	others := []*Limiter{w.limiter(nil), w.limiter(nil), w.limiter(nil)}
 	beat(time.Second, append(others, g)...)
 	beat(2*time.Second, append(others, g)...)
 	expect("a fourth has come", 4)

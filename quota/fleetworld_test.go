@@ -20,7 +20,7 @@ type fleetWorld struct {
 	budget time.Duration
 	size   int
 
-	// Of the gates to come: what they know from before, and who is told.
+	// Of the limiters to come: what they know from before, and who is told.
 	known    int
 	remember func(int) error
 	absences Absences // nil: they have none
@@ -37,8 +37,8 @@ func newFleetWorld(t testing.TB, o *redis.Options, leases bool) *fleetWorld {
 	return &fleetWorld{t: t, redis: o, leases: leases, prefix: "test:" + uuid.NewString(), budget: testBudget, latest: start}
 }
 
-// gate makes one more gateway. It does not run: the test beats and tends.
-func (w *fleetWorld) gate(s Seeder, options ...Option) *Gate {
+// limiter makes one more gateway. It does not run: the test beats and tends.
+func (w *fleetWorld) limiter(s Seeder, options ...Option) *Limiter {
 	w.t.Helper()
 	options = append([]Option{
 		WithSeeder(s),
@@ -50,7 +50,7 @@ func (w *fleetWorld) gate(s Seeder, options ...Option) *Gate {
 	if s == nil {
 		options = options[1:]
 	}
-	g := NewGate(slog.New(slog.DiscardHandler), options...)
+	g := NewLimiter(slog.New(slog.DiscardHandler), options...)
 	g.epoch = start.Add(-time.Hour)
 	g.fleet().scriptTime = func(now time.Time) any {
 		if w.now != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/quota/internal/limit"
 )
 
-// Idle partitions do not count against the plan. Only brokers see a partition become idle or busy, so the gate subtracts
+// Idle partitions do not count against the plan. Only brokers see a partition become idle or busy, so the limiter subtracts
 // their last count. It may then admit too much, which the broker refuses.
 
 // idleCounter is a Seeder that can also count the idle partitions of the queues with more than over partitions.
@@ -54,7 +54,7 @@ func (p *idlePartitions) update(byQueue map[string]int64, err error, tooLarge bo
 }
 
 // countIdle asks the broker only if a listed queue has more than half of the partitions that it may have.
-func (g *Gate) countIdle(ctx context.Context, c *plans.Cluster, listed *limit.Registry) (map[string]int64, error) {
+func (g *Limiter) countIdle(ctx context.Context, c *plans.Cluster, listed *limit.Registry) (map[string]int64, error) {
 	half := *c.Limits.MaxPartitionsPerQueue / 2
 	for _, names := range listed.Queues {
 		if int64(len(names.Partitions)) > half {

@@ -21,7 +21,7 @@ func TestIdlePartitionsDoNotCountInAFleet(t *testing.T) {
 	t.Parallel()
 	w, names := newFleetWorld(t, redistest.Options(t), true), new(idleSeeder)
 	names.set(Pair{"q", "1"}, Pair{"q", "2"}, Pair{"q", "3"}, Pair{"full", "1"}, Pair{"full", "2"})
-	a, b, c := w.gate(names), w.gate(names), clusterWith(counted(2, 2))
+	a, b, c := w.limiter(names), w.limiter(names), clusterWith(counted(2, 2))
 	seedAll(t, c, a, b)
 	_ = refused(t, a, c, push(1, Pair{"full", "3"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 	admit(t, a, c, push(1, Pair{"q", "4"}), start)
@@ -30,7 +30,7 @@ func TestIdlePartitionsDoNotCountInAFleet(t *testing.T) {
 
 	// Redis has the names, but a gateway that cannot learn how many are idle leaves the decision to the broker.
 	names.fail(errors.New("no broker"))
-	late := w.gate(names)
+	late := w.limiter(names)
 	if late.EnsureSeeded(t.Context(), c) == nil {
 		t.Fatal("the listing did not fail")
 	}

@@ -16,7 +16,7 @@ type keyAccount struct {
 	requests limit.Bucket     // set up by the first such limit
 	messages limit.Bucket
 	open     int   // admissions not yet ended
-	touched  int64 // on the gate's clock
+	touched  int64 // on the limiter's clock
 
 	// In a fleet.
 	requestsUpdate, messagesUpdate bucketUpdate

@@ -21,7 +21,7 @@ func TestAGreedyKeyLeavesItsSiblingsTheRest(t *testing.T) {
 		for r.now.Before(start.Add(5 * time.Second)) {
 			r.now = r.now.Add(stepOfRun)
 			whole := r.now.Sub(start)%beatEvery == 0
-			for _, g := range r.gates {
+			for _, g := range r.limiters {
 				if g.fleet().tend(r.now); whole {
 					g.fleet().beat(r.now)
 				}
@@ -31,7 +31,7 @@ func TestAGreedyKeyLeavesItsSiblingsTheRest(t *testing.T) {
 				if i%2 == 0 {
 					who = sibling
 				}
-				g := r.gates[r.random.IntN(len(r.gates))]
+				g := r.limiters[r.random.IntN(len(r.limiters))]
 				if _, err := g.AskHead(r.cluster, who, wire.CostDelivery, r.now); err != nil {
 					continue
 				}

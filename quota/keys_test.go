@@ -118,8 +118,8 @@ func TestARefundReturnsWhatTheKeyGave(t *testing.T) {
 			refused(t, g, c, by(key, push(3)), start, wire.RateLimited, plans.LimitKeyRequests)
 			g.Refund(a, start)
 			g.Refund(a, start)
-			if gate := g.(*Gate); gate.fleet() != nil {
-				heard(gate)
+			if limiter := g.(*Limiter); limiter.fleet() != nil {
+				heard(limiter)
 			}
 		}
 	})
@@ -281,9 +281,9 @@ func TestKeyLimitIsSharedByTheFleet(t *testing.T) {
 		c := clusterWith(requestRate(1000, 2000))
 		key := keyWith(keyRequests(1, 8))
 		for i := range 8 {
-			admit(t, r.gates[i%len(r.gates)], c, by(key, pop()), start)
+			admit(t, r.limiters[i%len(r.limiters)], c, by(key, pop()), start)
 		}
-		for _, g := range r.gates {
+		for _, g := range r.limiters {
 			refused(t, g, c, by(key, pop()), start, wire.RateLimited, plans.LimitKeyRequests)
 		}
 	})
@@ -296,7 +296,7 @@ func TestKeyHasItsShareInDegradedMode(t *testing.T) {
 	for _, leases := range []bool{false, true} {
 		w := newFleetWorld(t, redistest.Options(t), leases)
 		w.size = 4
-		g, other := w.gate(nil), w.gate(nil)
+		g, other := w.limiter(nil), w.limiter(nil)
 		c := clusterWith(requestRate(4000, 8000))
 		key := keyWith(keyRequests(4, 8))
 		admit(t, g, c, by(key, pop()), start) // seven are left: a part of one and three quarters
@@ -318,7 +318,7 @@ func TestKeyHasItsShareInDegradedMode(t *testing.T) {
 // A key that has been silent for long is forgotten, and one in debt is not.
 func TestSilentKeysAreForgotten(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-		gate := g.(*Gate)
+		limiter := g.(*Limiter)
 		c := clusterWith(requestRate(1000, 2000))
 		quick, slow := keyWith(keyRequests(10, 20)), keyWith(keyRequests(0.001, 20))
 		for _, key := range []*plans.Key{quick, slow} {
@@ -326,8 +326,8 @@ func TestSilentKeysAreForgotten(t *testing.T) {
 		}
 		now := start.Add(idleAfter)
 		g.Settle(admit(t, g, c, pop(), now), Outcome{}, now)
-		gate.Sweep(now)
-		l := gate.open(c, gate.at(now))
+		limiter.Sweep(now)
+		l := limiter.open(c, limiter.at(now))
 		defer l.mu.Unlock()
 		if l.acc.keys[quick.ID] != nil || l.acc.keys[slow.ID] == nil {
 			t.Fatalf("kept %v", l.acc.keys)

@@ -134,7 +134,7 @@ func TestNames(t *testing.T) {
 			for i := range 100 {
 				g.Settle(admit(t, g, c, push(1, Pair{"a", fmt.Sprint(i)}), start), stored, start)
 			}
-			if gate, ok := g.(*Gate); ok && gate.lock(c.ID).acc.names.Names != 1 {
+			if limiter, ok := g.(*Limiter); ok && limiter.lock(c.ID).acc.names.Names != 1 {
 				t.Fatal("partitions are remembered")
 			}
 		},
@@ -169,15 +169,15 @@ func (c *handClock) pass(d time.Duration) {
 	c.now = c.now.Add(d)
 }
 
-func gateWithNames(pairs ...Pair) (*Gate, *fakeSeeder, *handClock) {
+func limiterWithNames(pairs ...Pair) (*Limiter, *fakeSeeder, *handClock) {
 	names, clock := new(fakeSeeder), &handClock{now: start}
 	names.set(pairs...)
-	return NewGate(slog.New(slog.DiscardHandler), WithSeeder(names), WithClock(clock.Now)), names, clock
+	return NewLimiter(slog.New(slog.DiscardHandler), WithSeeder(names), WithClock(clock.Now)), names, clock
 }
 
 func TestResyncListsAnewAtMostOnceASecond(t *testing.T) {
 	t.Parallel()
-	g, names, clock := gateWithNames(Pair{"a", ""})
+	g, names, clock := limiterWithNames(Pair{"a", ""})
 	c := seeded(t, g, clusterWith(counted(1, 1)))
 	names.set()
 	for range 5 {
@@ -199,7 +199,7 @@ func TestResyncListsAnewAtMostOnceASecond(t *testing.T) {
 
 func TestRecountFindsDeletionsByOtherGateways(t *testing.T) {
 	t.Parallel()
-	g, names, clock := gateWithNames(Pair{"a", ""})
+	g, names, clock := limiterWithNames(Pair{"a", ""})
 	c := seeded(t, g, clusterWith(counted(1, 1)))
 	names.set() // another gateway has deleted it
 	refused(t, g, c, push(1, Pair{"b", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
@@ -221,7 +221,7 @@ func TestRecountFindsDeletionsByOtherGateways(t *testing.T) {
 
 func TestAListingMissesNothingThatHappensMeanwhile(t *testing.T) {
 	t.Parallel()
-	g, names, clock := gateWithNames(Pair{"a", "1"}, Pair{"gone", "1"}, Pair{"back", "1"})
+	g, names, clock := limiterWithNames(Pair{"a", "1"}, Pair{"gone", "1"}, Pair{"back", "1"})
 	c := seeded(t, g, clusterWith(counted(10, 10)))
 	held := admit(t, g, c, push(1, Pair{"held", "1"}), start)
 	ends := admit(t, g, c, push(1, Pair{"ends", "1"}), start)
@@ -268,7 +268,7 @@ func TestAListingMissesNothingThatHappensMeanwhile(t *testing.T) {
 func TestListingIsSharedAndOutlivesItsFirstCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g, names, _ := gateWithNames()
+		g, names, _ := limiterWithNames()
 		c := clusterWith(counted(1, 1))
 		proceed := make(chan struct{})
 		names.during = func() { <-proceed }
@@ -300,7 +300,7 @@ func TestListingIsSharedAndOutlivesItsFirstCaller(t *testing.T) {
 
 func TestAListingThatPanicsIsOver(t *testing.T) {
 	t.Parallel()
-	g, names, clock := gateWithNames()
+	g, names, clock := limiterWithNames()
 	c := clusterWith(counted(1, 1))
 	names.during = func() { panic("seeder") }
 	func() {
@@ -319,7 +319,7 @@ func TestAListingThatPanicsIsOver(t *testing.T) {
 func TestNamesBeyondTheGatewaysLimitAreLeftToTheBroker(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	g, _, clock := gateWithNames()
+	g, _, clock := limiterWithNames()
 	calls := 0
 	g.seeder = seederFunc(func(each func(Pair) error) error {
 		calls++
@@ -345,7 +345,7 @@ func TestAListingThatTimesOutAfterManyNamesIsNotRepeatedSoon(t *testing.T) {
 	t.Parallel()
 	for names, want := range map[int]int{manyNames - 1: 2, manyNames: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			g, seeder, clock := gateWithNames()
+			g, seeder, clock := limiterWithNames()
 			seeder.set(slices.Repeat([]Pair{{"q", "p"}}, names)...)
 			seeder.during = func() { time.Sleep(2 * loadTimeout) }
 			c := clusterWith(counted(1, 5))
@@ -370,7 +370,7 @@ func (f seederFunc) Seed(_ context.Context, _ *plans.Cluster, each func(Pair) er
 
 func TestANameThatCollidesIsLetThrough(t *testing.T) {
 	t.Parallel()
-	g, _, _ := gateWithNames(Pair{"q", "a"})
+	g, _, _ := limiterWithNames(Pair{"q", "a"})
 	c := seeded(t, g, clusterWith(counted(1, 1)))
 	refused(t, g, c, push(1, Pair{"q", "b"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 	l := g.lock(c.ID)

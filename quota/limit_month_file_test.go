@@ -26,14 +26,14 @@ func newRestarts(t *testing.T) *restarts {
 }
 
 // start begins a run of the gateway.
-func (w *restarts) start() *Gate {
-	g := NewGate(slog.New(slog.DiscardHandler), WithMonths(w.months), WithClock(w.clock), WithShelf(meter.NewFile(w.path)))
+func (w *restarts) start() *Limiter {
+	g := NewLimiter(slog.New(slog.DiscardHandler), WithMonths(w.months), WithClock(w.clock), WithShelf(meter.NewFile(w.path)))
 	g.epoch = start.Add(-time.Hour)
 	return g
 }
 
 // stop ends a run as Run does.
-func (w *restarts) stop(g *Gate) {
+func (w *restarts) stop(g *Limiter) {
 	w.t.Helper()
 	ctx, cancel := context.WithCancel(w.t.Context())
 	cancel()

@@ -18,11 +18,11 @@ func TestMonthlyUsageSurvivesRedisDataLoss(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
 				for range 1500 {
-					o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10)
+					o.offer(o.limiters[o.random.IntN(len(o.limiters))], 1, 10)
 				}
 				fault[0](o.server)
 				for range 100 { // at once: nothing was saved since, and nobody has looked
-					o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10)
+					o.offer(o.limiters[o.random.IntN(len(o.limiters))], 1, 10)
 				}
 				o.pass(2 * time.Second)
 				fault[1](o.server)
@@ -50,7 +50,7 @@ func TestIdleGatewaysUsageSurvivesRedisDataLoss(t *testing.T) {
 	}
 	older := func(o *usageTest) {
 		restart(o)
-		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.gates[0].fleet().state)
+		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.limiters[0].fleet().state)
 	}
 	for name, test := range map[string]struct {
 		fault func(*usageTest)
@@ -65,15 +65,15 @@ func TestIdleGatewaysUsageSurvivesRedisDataLoss(t *testing.T) {
 		"killed, back from an older snapshot, without the database": {fault: older, down: true, beats: 2 * time.Second},
 		"flushed again within a second": {fault: func(o *usageTest) {
 			flush(o)
-			o.offer(o.gates[1], 1, 10) // it reads the month, which goes on
-			o.offer(o.gates[0], 30, 10)
-			_ = o.gates[0].SaveMonths(o.t.Context())
+			o.offer(o.limiters[1], 1, 10) // it reads the month, which goes on
+			o.offer(o.limiters[0], 30, 10)
+			_ = o.limiters[0].SaveMonths(o.t.Context())
 			flush(o)
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
-				idle, others := o.gates[0], o.gates[1:]
+				idle, others := o.limiters[0], o.limiters[1:]
 				for _, g := range others {
 					o.offer(g, 1, 10)
 				}

@@ -18,31 +18,31 @@ import (
 
 // usageTest drives gateways that push to one cluster until its storage or monthly quota refuses.
 type usageTest struct {
-	t       *testing.T
-	server  *redistest.Server // nil: the shared one
-	world   *fleetWorld       // nil: one gateway, without a fleet
-	gates   []*Gate
-	months  *fakeMonths
-	cluster *plans.Cluster
-	now     time.Time
-	random  *rand.Rand
-	stored  int64 // messages that were let in and stored
+	t        *testing.T
+	server   *redistest.Server // nil: the shared one
+	world    *fleetWorld       // nil: one gateway, without a fleet
+	limiters []*Limiter
+	months   *fakeMonths
+	cluster  *plans.Cluster
+	now      time.Time
+	random   *rand.Rand
+	stored   int64 // messages that were let in and stored
 }
 
 func (o *usageTest) clock() time.Time { return o.now }
 
 // join adds a gateway.
-func (o *usageTest) join() *Gate {
+func (o *usageTest) join() *Limiter {
 	o.t.Helper()
 	options := []Option{WithMonths(o.months), WithClock(o.clock)}
-	var g *Gate
+	var g *Limiter
 	if o.world == nil {
-		g = NewGate(slog.New(slog.DiscardHandler), options...)
+		g = NewLimiter(slog.New(slog.DiscardHandler), options...)
 		g.epoch = start.Add(-time.Hour)
 	} else {
-		g = o.world.gate(nil, options...)
+		g = o.world.limiter(nil, options...)
 	}
-	o.gates = append(o.gates, g)
+	o.limiters = append(o.limiters, g)
 	return g
 }
 
@@ -87,7 +87,7 @@ func eachUsageTest(t *testing.T, private bool, plan func(*plans.Limits), test fu
 }
 
 func (o *usageTest) beat() {
-	for _, g := range o.gates {
+	for _, g := range o.limiters {
 		if g.fleet() != nil {
 			g.fleet().beat(o.now)
 		}
@@ -103,7 +103,7 @@ func (o *usageTest) pass(d time.Duration) {
 		if whole {
 			o.beat()
 		}
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			if g.fleet() != nil {
 				g.fleet().tend(o.now)
 				heard(g)
@@ -116,7 +116,7 @@ func (o *usageTest) pass(d time.Duration) {
 }
 
 // offer pushes n messages of size bytes each through one gateway, and reports whether they were admitted and stored.
-func (o *usageTest) offer(g *Gate, n int, size int64) bool {
+func (o *usageTest) offer(g *Limiter, n int, size int64) bool {
 	o.t.Helper()
 	_ = g.EnsureSeeded(o.t.Context(), o.cluster) // a test of an outage goes on, as a gateway does
 	ask := &Ask{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(n) * size, LargestItem: size}
@@ -139,7 +139,7 @@ func (o *usageTest) storm(tries, most int) {
 		if n%50 == 49 {
 			o.pass(100 * time.Millisecond)
 		}
-		if o.offer(o.gates[o.random.IntN(len(o.gates))], 1+o.random.IntN(most), 10) {
+		if o.offer(o.limiters[o.random.IntN(len(o.limiters))], 1+o.random.IntN(most), 10) {
 			refused = 0
 		} else {
 			refused++
@@ -154,7 +154,7 @@ func (o *usageTest) storm(tries, most int) {
 func (o *usageTest) drain() {
 	o.t.Helper()
 	o.pass(time.Second) // what others have taken ahead comes back
-	for _, g := range o.gates {
+	for _, g := range o.limiters {
 		for o.offer(g, 1, 10) {
 			if o.stored > 1_000_000 {
 				o.t.Fatal("the month does not end")
@@ -183,7 +183,7 @@ func TestMonthlyQuotaIsSharedByTheFleet(t *testing.T) {
 		if o.stored != 3000 {
 			t.Fatalf("%d messages were stored, want 3000", o.stored)
 		}
-		for i, g := range o.gates {
+		for i, g := range o.limiters {
 			err := refused(t, g, o.cluster, push(1), o.now, wire.QuotaExceeded, plans.LimitMonth)
 			if err.Limit.Used != 3000 || err.Limit.ResetSeconds <= 0 {
 				t.Errorf("gateway %d says %+v", i, err.Limit)
@@ -199,10 +199,10 @@ func TestMonthlyQuotaIsSharedByTheFleet(t *testing.T) {
 // While one request reloads monthly usage that Redis has lost, the others wait instead of using the last known total.
 func TestConcurrentPushesWaitForLostMonthlyUsage(t *testing.T) {
 	eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
-		g := o.gates[1]
+		g := o.limiters[1]
 		o.offer(g, 1, 10)
 		o.pass(time.Second) // it has told all, and hears of nothing from now on
-		o.offer(o.gates[0], 2998, 10)
+		o.offer(o.limiters[0], 2998, 10)
 		o.pass(2 * time.Second)
 		o.server.Do("FLUSHALL")
 		held := make(chan struct{})
@@ -234,10 +234,10 @@ func TestConcurrentPushesWaitForLostMonthlyUsage(t *testing.T) {
 func TestMonthlyUsageSurvivesARestart(t *testing.T) {
 	eachUsageTest(t, false, allowance(100), func(t *testing.T, o *usageTest) {
 		for range 60 {
-			o.offer(o.gates[0], 1, 10)
+			o.offer(o.limiters[0], 1, 10)
 		}
 		o.pass(time.Second)
-		o.gates = nil
+		o.limiters = nil
 		o.join()
 		o.drain()
 		if o.stored != 100 {
@@ -249,11 +249,11 @@ func TestMonthlyUsageSurvivesARestart(t *testing.T) {
 // The control database keeps the usage of dead gateways when Redis loses it too.
 func TestMonthlyUsageSurvivesLossOfGatewaysAndRedis(t *testing.T) {
 	eachUsageTest(t, true, allowance(100), func(t *testing.T, o *usageTest) {
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			o.offer(g, 20, 10)
 		}
 		o.pass(time.Second)
-		o.gates = o.gates[1:]
+		o.limiters = o.limiters[1:]
 		o.server.Do("FLUSHALL")
 		o.join()
 		o.pass(2 * time.Second)
@@ -267,19 +267,19 @@ func TestMonthlyUsageSurvivesLossOfGatewaysAndRedis(t *testing.T) {
 // The quota holds during an outage of the control database, and usage is neither lost nor counted twice.
 func TestMonthlyUsageIsCountedDuringADatabaseOutage(t *testing.T) {
 	eachUsageTest(t, false, allowance(300), func(t *testing.T, o *usageTest) {
-		o.offer(o.gates[0], 50, 10)
+		o.offer(o.limiters[0], 50, 10)
 		o.pass(time.Second)
 		o.months.set(func(f *fakeMonths) { f.loseReplies = true })
-		o.offer(o.gates[0], 50, 10)
+		o.offer(o.limiters[0], 50, 10)
 		o.pass(2 * time.Second)
 		o.months.set(func(f *fakeMonths) { f.down, f.loseReplies = true, false })
 		o.join() // it cannot ask the database
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			o.offer(g, 10, 10)
 		}
 		for second := range 10 {
 			o.months.set(func(f *fakeMonths) { f.down = second < 2 })
-			for _, g := range o.gates {
+			for _, g := range o.limiters {
 				if !o.offer(g, 1, 10) {
 					t.Fatalf("a push was refused in second %d", second)
 				}
@@ -290,8 +290,8 @@ func TestMonthlyUsageIsCountedDuringADatabaseOutage(t *testing.T) {
 			t.Fatalf("%d messages were saved, want %d", saved, o.stored)
 		}
 		if o.world == nil {
-			o.gates = o.gates[1:] // two without a fleet do not share; the new one knows of the other by now
-			o.gates[0].Forget(o.cluster.ID)
+			o.limiters = o.limiters[1:] // two without a fleet do not share; the new one knows of the other by now
+			o.limiters[0].Forget(o.cluster.ID)
 		}
 		o.drain()
 		if o.stored != 300 {
@@ -304,24 +304,24 @@ func TestMonthlyUsageIsCountedDuringADatabaseOutage(t *testing.T) {
 func TestMonthlyQuotaIsSplitInDegradedMode(t *testing.T) {
 	eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
 		for range 600 {
-			o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10)
+			o.offer(o.limiters[o.random.IntN(len(o.limiters))], 1, 10)
 		}
 		o.pass(time.Second)
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			o.offer(g, 1, 10)
 		}
 		o.pass(time.Second)
 		o.server.Kill()
-		g := o.gates[0]
+		g := o.limiters[0]
 		before := o.stored
 		for o.offer(g, 1, 10) { // a second has not passed
 		}
-		if part, left := o.stored-before, 3000-before; part > left/int64(len(o.gates))+1 {
-			t.Errorf("one of %d gateways used %d of %d that were left", len(o.gates), part, left)
+		if part, left := o.stored-before, 3000-before; part > left/int64(len(o.limiters))+1 {
+			t.Errorf("one of %d gateways used %d of %d that were left", len(o.limiters), part, left)
 		}
 		for range 60 {
 			o.pass(time.Second)
-			for _, g := range o.gates {
+			for _, g := range o.limiters {
 				for range 300 {
 					o.offer(g, 1, 10)
 				}
@@ -329,7 +329,7 @@ func TestMonthlyQuotaIsSplitInDegradedMode(t *testing.T) {
 		}
 		// Between two savings the gateways do not see each other: each uses some of its part of what is left, which is less
 		// and less, and at the end a request each.
-		if most := 3000 + int64(len(o.gates)) - 1; o.stored > most || o.stored < 2900 {
+		if most := 3000 + int64(len(o.limiters)) - 1; o.stored > most || o.stored < 2900 {
 			t.Errorf("%d messages were stored, want 2900..%d", o.stored, most)
 		}
 	}, 1, 3)
@@ -339,7 +339,7 @@ func TestMonthlyQuotaIsSplitInDegradedMode(t *testing.T) {
 func TestMonthFollowsTheTenantsTimeZone(t *testing.T) {
 	plan := func(l *plans.Limits) { l.MonthlyMessages, l.Zone = new(int64(10)), "America/New_York" }
 	eachUsageTest(t, false, plan, func(t *testing.T, o *usageTest) {
-		g, last := o.gates[0], o.gates[len(o.gates)-1]
+		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
 		o.now = time.Date(2025, 4, 1, 3, 59, 30, 0, time.UTC) // April in UTC, March in New York, which has summer time by now
 		o.offer(g, 9, 10)
 		_ = g.EnsureSeeded(t.Context(), o.cluster)
@@ -368,10 +368,10 @@ func TestMonthFollowsTheTenantsTimeZone(t *testing.T) {
 // A change of time zone keeps the usage of the month.
 func TestTimeZoneChangesWithinAMonth(t *testing.T) {
 	eachUsageTest(t, false, allowance(10), func(t *testing.T, o *usageTest) {
-		o.offer(o.gates[0], 10, 10)
+		o.offer(o.limiters[0], 10, 10)
 		const zone = plans.Zone("Asia/Tokyo")
 		o.cluster = edited(o.cluster, func(l *plans.Limits) { l.MonthlyMessages, l.Zone = new(int64(10)), zone })
-		err := refused(t, o.gates[0], o.cluster, push(1), o.now, wire.QuotaExceeded, plans.LimitMonth)
+		err := refused(t, o.limiters[0], o.cluster, push(1), o.now, wire.QuotaExceeded, plans.LimitMonth)
 		if want := time.Date(2025, 4, 1, 0, 0, 0, 0, zone.Location()).Sub(o.now).Seconds(); err.Limit.ResetSeconds != want {
 			t.Errorf("it resets in %v s, want %v", err.Limit.ResetSeconds, want)
 		}
@@ -396,7 +396,7 @@ func TestMonthlyWarningIsRaisedOncePerFleet(t *testing.T) {
 				t.Fatalf("%s: warned of %v, want %v", what, got, percents)
 			}
 		}
-		g, last := o.gates[0], o.gates[len(o.gates)-1]
+		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
 		o.offer(g, 79, 10)
 		want("79 of 100")
 		o.offer(last, 1, 10)
@@ -408,7 +408,7 @@ func TestMonthlyWarningIsRaisedOncePerFleet(t *testing.T) {
 		want("the database is down", 80)
 		o.months.set(func(f *fakeMonths) { f.down = false })
 		want("100 of 100", 80, 90, 100)
-		for _, g := range o.gates {
+		for _, g := range o.limiters {
 			o.offer(g, 1, 10)
 		}
 		want("refused", 80, 90, 100)
@@ -422,7 +422,7 @@ func TestMonthlyWarningIsRaisedOncePerFleet(t *testing.T) {
 func TestMonthlyQuotaMayCountDeliveries(t *testing.T) {
 	plan := func(l *plans.Limits) { l.MonthlyMessages, l.Basis = new(int64(10)), plans.CountDeliveries }
 	eachUsageTest(t, false, plan, func(t *testing.T, o *usageTest) {
-		g, last := o.gates[0], o.gates[len(o.gates)-1]
+		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
 		o.offer(g, 4, 10)
 		last.Settle(admit(t, last, o.cluster, pop(), o.now), Outcome{Delivered: 4}, o.now)
 		o.pass(2 * time.Second)
@@ -440,14 +440,14 @@ func TestMonthlyQuotaMayCountDeliveries(t *testing.T) {
 // A gateway that is killed loses for the database what it counted within the last second; for the fleet nothing that it told.
 func TestAKilledGatewayLosesASecond(t *testing.T) {
 	eachUsageTest(t, false, allowance(100), func(t *testing.T, o *usageTest) {
-		dead := o.gates[0]
+		dead := o.limiters[0]
 		o.offer(dead, 40, 10)
 		o.pass(time.Second)
 		o.offer(dead, 20, 10)
 		o.now = o.now.Add(reportEvery)
 		dead.fleet().tend(o.now)
 		heard(dead)
-		o.gates = o.gates[1:]
+		o.limiters = o.limiters[1:]
 		o.pass(2 * time.Minute) // what it held is nobody's
 		o.drain()
 		o.pass(time.Second)

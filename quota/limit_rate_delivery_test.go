@@ -75,7 +75,7 @@ func TestARecoveringCellDeliversForFree(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(deliveryRate(10, 20))
 		c.Cell = "hit"
-		g.(*Gate).BrokerLost("hit", start)
+		g.(*Limiter).BrokerLost("hit", start)
 		g.Settle(admit(t, g, c, pop(), start), delivered(500), start)
 		admit(t, g, c, pop(), start)
 	})

@@ -36,7 +36,7 @@ func TestKVRates(t *testing.T) {
 
 func TestGatewaysShareKVRates(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(kvRates)
 	first := admit(t, a, c, &Ask{KVWrites: 6}, start)
 	if level := b.Status(t.Context(), c, start).Limits[limitKVWrites].Bucket.Level; level != 4 {

@@ -92,19 +92,19 @@ func TestHugeBatchPassesOnABusyCluster(t *testing.T) {
 // Two gateways admit pushes and Kafka batches of all sizes, while the plan is edited and idle state is dropped.
 func TestOverdraftsStayWithinTheRateTheBurstAndOneRequest(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	rapid.Check(t, func(t *rapid.T) {
 		const rate, burst = 10, 20
-		gates := []*Gate{a, b}
+		limiters := []*Limiter{a, b}
 		if rapid.Bool().Draw(t, "without Redis") {
-			gates = []*Gate{testGate()}
+			limiters = []*Limiter{testLimiter()}
 		}
 		c, now := clusterWith(messageRate(rate, burst)), start
 		ahead, largest := 0.0, 0 // ahead is the most by which any period up to now exceeds the rate
 		for range 60 {
 			pause := time.Duration(rapid.SampledFrom([]int{0, 1, 2, 30, 61, 400}).Draw(t, "seconds")) * time.Second
 			now, ahead = now.Add(pause), max(0, ahead-rate*pause.Seconds())
-			g, ask := gates[rapid.IntRange(0, len(gates)-1).Draw(t, "gateway")], push(rapid.IntRange(1, burst).Draw(t, "push"))
+			g, ask := limiters[rapid.IntRange(0, len(limiters)-1).Draw(t, "gateway")], push(rapid.IntRange(1, burst).Draw(t, "push"))
 			if rapid.Bool().Draw(t, "Kafka") {
 				ask = overdraft(rapid.SampledFrom([]int{5, 300, 610, 611, 2000, 9000}).Draw(t, "batch"))
 				ask.Fingerprint = rapid.Uint64Range(0, 2).Draw(t, "fingerprint")
@@ -131,7 +131,7 @@ func TestOverdraftsStayWithinTheRateTheBurstAndOneRequest(t *testing.T) {
 
 func TestGatewaysShareAnOverdraft(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(messageRate(10, 20))
 	admit(t, a, c, overdraft(320), start)
 	if err := refused(t, b, c, overdraft(10), start, wire.RateLimited, plans.LimitMessages); err.RetryAfter != 31*time.Second {

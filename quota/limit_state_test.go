@@ -82,7 +82,7 @@ func TestLifecycleStatesBlockStoring(t *testing.T) {
 	t.Parallel()
 	table := cellsOf(t)
 	for _, s := range statuses {
-		g := testGate()
+		g := testLimiter()
 		c := &plans.Cluster{ID: uuid.New(), Slug: "c", Status: s}
 		for _, cost := range []wire.Cost{wire.CostMessages, wire.CostReplay} {
 			_, _, e := g.Admit(c, &Ask{Cost: cost, Messages: 1}, start)

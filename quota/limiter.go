@@ -19,9 +19,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Gate enforces the limits of all clusters, with one mutex per cluster. It is safe for concurrent use. Callers pass the
+// Limiter enforces the limits of all clusters, with one mutex per cluster. It is safe for concurrent use. Callers pass the
 // time, and only its monotonic part affects token buckets.
-type Gate struct {
+type Limiter struct {
 	log    *slog.Logger
 	name   string           // see Name
 	clock  func() time.Time // for loads and saves; decisions use the time that callers pass
@@ -46,20 +46,20 @@ type Gate struct {
 }
 
 // An Option configures a new limiter.
-type Option func(*Gate)
+type Option func(*Limiter)
 
 // WithSeeder sets the source of existing queues and partitions. Without one, only brokers enforce their limits.
-func WithSeeder(s Seeder) Option { return func(g *Gate) { g.seeder = s } }
+func WithSeeder(s Seeder) Option { return func(g *Limiter) { g.seeder = s } }
 
 // WithClock replaces time.Now for loading and saving names and usage.
-func WithClock(now func() time.Time) Option { return func(g *Gate) { g.clock = now } }
+func WithClock(now func() time.Time) Option { return func(g *Limiter) { g.clock = now } }
 
 // WithRegisterer registers the limiter as a collector of metrics. It panics if those metrics are already registered.
-func WithRegisterer(r prometheus.Registerer) Option { return func(g *Gate) { g.registerer = r } }
+func WithRegisterer(r prometheus.Registerer) Option { return func(g *Limiter) { g.registerer = r } }
 
-// NewGate returns a limiter. It keeps its balances in memory unless it is given WithFleet.
-func NewGate(log *slog.Logger, options ...Option) *Gate {
-	g := &Gate{
+// NewLimiter returns a limiter. It keeps its balances in memory unless it is given WithFleet.
+func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
+	g := &Limiter{
 		log:     log,
 		name:    newName(),
 		clock:   time.Now,
@@ -84,7 +84,7 @@ func NewGate(log *slog.Logger, options ...Option) *Gate {
 }
 
 // Name returns the number that identifies this gateway, for example in saved monthly usage. It is new at each start.
-func (g *Gate) Name() string { return g.name }
+func (g *Limiter) Name() string { return g.name }
 
 // newName returns a random number that is small enough to be exact as a double.
 func newName() string {
@@ -97,7 +97,7 @@ func newName() string {
 // AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes nothing.
 //
 // It returns RateLimited, or QuotaExceeded for a rate of zero. CostMixed is checked like an ack; pass Admit the real cost.
-func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
+func (g *Limiter) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
 	t := g.at(now)
 	l := g.open(c, t)
 	defer l.mu.Unlock()
@@ -113,7 +113,7 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 // refusal; order.go lists the limits and their errors.
 //
 // It may wait for Redis. Call EnsureSeeded first for a push or a configure, and see Recount for a refusal on counts.
-func (g *Gate) Admit(c *plans.Cluster, req *Ask, now time.Time) (*Admission, Report, *wire.Error) {
+func (g *Limiter) Admit(c *plans.Cluster, req *Ask, now time.Time) (*Admission, Report, *wire.Error) {
 	adm, report, err := g.backend.admit(c, *req, now)
 	if err == nil {
 		return adm, report, nil
@@ -126,7 +126,7 @@ func (g *Gate) Admit(c *plans.Cluster, req *Ask, now time.Time) (*Admission, Rep
 }
 
 // decide runs the rules over a locked ledger's current request, commits it if they all pass, and clears d.
-func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
+func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
 	if err := d.run(0, limitCount); err != nil {
 		report := l.report(err)
 		d.clear()
@@ -171,10 +171,10 @@ func (l *ledger) report(refusal *wire.Error) Report {
 }
 
 // at converts a time to the limiter's clock: the nanoseconds since the limiter was created.
-func (g *Gate) at(now time.Time) int64 { return now.Sub(g.epoch).Nanoseconds() }
+func (g *Limiter) at(now time.Time) int64 { return now.Sub(g.epoch).Nanoseconds() }
 
 // lock returns the cluster's ledger, locked.
-func (g *Gate) lock(id uuid.UUID) *ledger {
+func (g *Limiter) lock(id uuid.UUID) *ledger {
 	s := g.shard(id)
 	l := s.ledger(id, g, nil)
 	for {
@@ -188,7 +188,7 @@ func (g *Gate) lock(id uuid.UUID) *ledger {
 }
 
 // open returns the cluster's ledger, locked and with its plan applied.
-func (g *Gate) open(c *plans.Cluster, t int64) *ledger {
+func (g *Limiter) open(c *plans.Cluster, t int64) *ledger {
 	l := g.lock(c.ID)
 	l.cluster = c.Slug
 	l.acc.apply(&c.Limits, t)

@@ -21,7 +21,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func testGate(options ...Option) *Gate { return NewGate(slog.New(slog.DiscardHandler), options...) }
+func testLimiter(options ...Option) *Limiter {
+	return NewLimiter(slog.New(slog.DiscardHandler), options...)
+}
 
 func modes(m plans.Mode, names ...string) func(*plans.Limits) {
 	return func(l *plans.Limits) {
@@ -43,7 +45,7 @@ func TestShadowCountsReportsAndLetsThrough(t *testing.T) {
 				t.Parallel()
 				registry := prometheus.NewRegistry()
 				names := new(fakeSeeder)
-				g := testGate(WithSeeder(names), WithRegisterer(registry))
+				g := testLimiter(WithSeeder(names), WithRegisterer(registry))
 				c, ask := provoke(t, g, names, cost, f)
 				c = edited(c, limits(f.limits, modes(plans.Shadow, f.limit)))
 				adm, report, err := g.Admit(c, ask, start)
@@ -92,7 +94,7 @@ func decisions(t *testing.T, g prometheus.Gatherer, limit, mode, verdict string)
 func TestShadowRefusesExactlyWhatEnforcementWould(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()
-	shadow, enforce := testGate(WithRegisterer(registry)), testGate()
+	shadow, enforce := testLimiter(WithRegisterer(registry)), testLimiter()
 	cs := clusterWith(limits(requestRate(10, 20), messageRate(30, 60), modes(plans.Shadow, "req", "msgs")))
 	onlyRequests, onlyMessages := clusterWith(requestRate(10, 20)), clusterWith(messageRate(30, 60))
 	refused := map[string]int{}
@@ -114,7 +116,7 @@ func TestShadowRefusesExactlyWhatEnforcementWould(t *testing.T) {
 
 func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 	t.Parallel()
-	g := testGate()
+	g := testLimiter()
 	c := clusterWith(func(l *plans.Limits) { l.RequestsPerSecond = new(50.0) })
 	const unit = time.Second / (fair.RefusalRate + 50)
 	for i := range fair.RefusalBurst {
@@ -149,7 +151,7 @@ func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 
 func TestHeaderCheckTakesNoTokens(t *testing.T) {
 	t.Parallel()
-	g := testGate()
+	g := testLimiter()
 	c := clusterWith(requestRate(1, 1))
 	for range 100 {
 		if report, err := g.AskHead(c, nil, wire.CostRequest, start); err != nil || report.Remaining != 1 {
@@ -200,7 +202,7 @@ func TestReportsNameTheLimitClosestToRefusing(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, got, err := testGate().Admit(clusterWith(test.limits), test.ask, start)
+			_, got, err := testLimiter().Admit(clusterWith(test.limits), test.ask, start)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -213,7 +215,7 @@ func TestReportsNameTheLimitClosestToRefusing(t *testing.T) {
 
 func TestRefusalsSayWhatTheLimitIs(t *testing.T) {
 	t.Parallel()
-	g := testGate()
+	g := testLimiter()
 	c := clusterWith(requestRate(10, 20))
 	for range 20 {
 		admit(t, g, c, pop(), start)
@@ -232,7 +234,7 @@ func TestSnapshot(t *testing.T) {
 	t.Parallel()
 	names := new(fakeSeeder)
 	names.set(Pair{"a", "1"}, Pair{"a", "2"})
-	g := testGate(WithSeeder(names))
+	g := testLimiter(WithSeeder(names))
 	c := seeded(t, g, clusterWith(limits(requestRate(10, 20), messageRate(1, 10), counted(5, 5), retained(100))))
 	g.Measured(c, Usage{RetainedBytes: 40, ComputedAt: start})
 	g.Settle(admit(t, g, c, push(2, Pair{"b", "1"}), start), Outcome{Stored: true, StoredBytes: 6}, start)
@@ -253,7 +255,7 @@ func TestSnapshot(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewPedanticRegistry()
-	g := testGate(WithRegisterer(registry))
+	g := testLimiter(WithRegisterer(registry))
 	c := clusterWith(limits(requestRate(10, 2), messageRate(10, 20)))
 	admit(t, g, c, waitingPop(start), start)
 	g.Settle(admit(t, g, c, waitingPop(start), start), Outcome{}, start)
@@ -280,32 +282,32 @@ func TestIdleLedgersAreDropped(t *testing.T) {
 	late := start.Add(idleAfter)
 	tests := map[string]struct {
 		limits  func(*plans.Limits)
-		use     func(t *testing.T, g *Gate, c *plans.Cluster)
+		use     func(t *testing.T, g *Limiter, c *plans.Cluster)
 		dropped int
 	}{
-		"full buckets": {requestRate(10, 20), func(t *testing.T, g *Gate, c *plans.Cluster) {
+		"full buckets": {requestRate(10, 20), func(t *testing.T, g *Limiter, c *plans.Cluster) {
 			g.Settle(admit(t, g, c, pop(), start), Outcome{}, start)
 		}, 1},
-		"a bucket in debt": {messageRate(0.001, 20), func(t *testing.T, g *Gate, c *plans.Cluster) {
+		"a bucket in debt": {messageRate(0.001, 20), func(t *testing.T, g *Limiter, c *plans.Cluster) {
 			g.Settle(admit(t, g, c, pop(), start), Outcome{Delivered: 20}, start)
 		}, 0},
-		"an open admission": {requestRate(10, 20), func(t *testing.T, g *Gate, c *plans.Cluster) {
+		"an open admission": {requestRate(10, 20), func(t *testing.T, g *Limiter, c *plans.Cluster) {
 			admit(t, g, c, pop(), start)
 		}, 0},
-		"used lately": {requestRate(10, 20), func(t *testing.T, g *Gate, c *plans.Cluster) {
+		"used lately": {requestRate(10, 20), func(t *testing.T, g *Limiter, c *plans.Cluster) {
 			g.Settle(admit(t, g, c, pop(), start.Add(time.Second)), Outcome{}, start.Add(time.Second))
 		}, 0},
-		"messages counted in this month": {nil, func(t *testing.T, g *Gate, c *plans.Cluster) {
+		"messages counted in this month": {nil, func(t *testing.T, g *Limiter, c *plans.Cluster) {
 			g.Settle(admit(t, g, c, push(1), start), stored, start)
 		}, 0},
-		"bytes stored since the last measure": {retained(100), func(t *testing.T, g *Gate, c *plans.Cluster) {
+		"bytes stored since the last measure": {retained(100), func(t *testing.T, g *Limiter, c *plans.Cluster) {
 			g.Settle(admit(t, g, c, pop(), start), Outcome{Stored: true, StoredBytes: 1}, start)
 		}, 0},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := testGate()
+			g := testLimiter()
 			c := clusterWith(test.limits)
 			test.use(t, g, c)
 			if got := g.Sweep(start.Add(idleAfter - 1)); got != 0 {
@@ -321,7 +323,7 @@ func TestIdleLedgersAreDropped(t *testing.T) {
 
 func TestIdleNamesAreForgottenAndListedAgain(t *testing.T) {
 	t.Parallel()
-	g, names, clock := gateWithNames(Pair{"a", ""})
+	g, names, clock := limiterWithNames(Pair{"a", ""})
 	c := seeded(t, g, clusterWith(counted(1, 1)))
 	g.Settle(admit(t, g, c, push(1, Pair{"a", ""}), start), stored, start) // the month keeps the ledger
 	g.Sweep(start.Add(idleAfter))
@@ -335,7 +337,7 @@ func TestIdleNamesAreForgottenAndListedAgain(t *testing.T) {
 
 func TestForgetEndsALedgerAndItsAdmissionsMayEnd(t *testing.T) {
 	t.Parallel()
-	g := testGate()
+	g := testLimiter()
 	c := clusterWith(requestRate(1, 1))
 	a := admit(t, g, c, waitingPop(start), start)
 	g.Forget(c.ID)
@@ -349,7 +351,7 @@ func TestForgetEndsALedgerAndItsAdmissionsMayEnd(t *testing.T) {
 func TestRunSweepsAndEnds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := testGate()
+		g := testLimiter()
 		c := clusterWith(requestRate(10, 20))
 		g.Settle(admit(t, g, c, pop(), time.Now()), Outcome{}, time.Now())
 		ctx, cancel := context.WithTimeout(t.Context(), idleAfter+2*sweepEvery)
@@ -367,7 +369,7 @@ func TestRunSweepsAndEnds(t *testing.T) {
 func TestConcurrentUse(t *testing.T) {
 	t.Parallel()
 	names := new(fakeSeeder)
-	g := testGate(WithSeeder(names))
+	g := testLimiter(WithSeeder(names))
 	plan := limits(requestRate(1000, 500), messageRate(3000, 3000), counted(3, 4), func(l *plans.Limits) {
 		l.MaxParkedPops, l.MonthlyMessages, l.MaxRetainedBytes = new(int64(5)), new(int64(1<<40)), new(int64(1<<40))
 	})

@@ -22,4 +22,4 @@ func (r *recoveries) cover(cell string, t int64) bool {
 }
 
 // BrokerLost reports that a cell has lost a broker without a drain. For a minute, deliveries in that cell are free.
-func (g *Gate) BrokerLost(cell string, now time.Time) { g.recoveries.begin(cell, g.at(now)) }
+func (g *Limiter) BrokerLost(cell string, now time.Time) { g.recoveries.begin(cell, g.at(now)) }

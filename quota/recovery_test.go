@@ -14,7 +14,7 @@ func TestDeliveriesAreFreeWhileACellRecovers(t *testing.T) {
 		c := clusterWith(messageRate(10, 20))
 		other := clusterWith(messageRate(10, 20))
 		c.Cell, other.Cell = "hit", "well"
-		g.(*Gate).BrokerLost("hit", start)
+		g.(*Limiter).BrokerLost("hit", start)
 		last := start.Add(recoveryTime - time.Millisecond)
 		for now := start; now.Before(last); now = now.Add(500 * time.Millisecond) { // deliveries must not prolong the recovery
 			g.Settle(admit(t, g, c, pop(), now), Outcome{Delivered: 50}, now)

@@ -17,19 +17,19 @@ import (
 	"github.com/queengate/queengate/quota/meter"
 )
 
-// runningGate returns a gate that runs on the real clock until the test ends.
-func runningGate(t *testing.T, options ...Option) *Gate {
-	g, done := testGate(options...), make(chan error)
+// runningLimiter returns a limiter that runs on the real clock until the test ends.
+func runningLimiter(t *testing.T, options ...Option) *Limiter {
+	g, done := testLimiter(options...), make(chan error)
 	go func() { done <- g.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
 	return g
 }
 
-// awaitStatus waits until ok holds for every gate.
-func awaitStatus(t *testing.T, ok func(FleetStatus) bool, gates ...*Gate) {
+// awaitStatus waits until ok holds for every limiter.
+func awaitStatus(t *testing.T, ok func(FleetStatus) bool, limiters ...*Limiter) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
-	for _, g := range gates {
+	for _, g := range limiters {
 		for !ok(g.FleetStatus()) {
 			if time.Now().After(deadline) {
 				t.Fatalf("the status stays %+v", g.FleetStatus())
@@ -47,14 +47,14 @@ func reports(problem string) func(FleetStatus) bool {
 	return func(s FleetStatus) bool { return strings.Contains(s.Problem, problem) }
 }
 
-// wantOneBurst offers a new cluster three bursts through the gates, and returns it with how many requests were decided
+// wantOneBurst offers a new cluster three bursts through the limiters, and returns it with how many requests were decided
 // without Redis.
-func wantOneBurst(t *testing.T, gates ...*Gate) (c *plans.Cluster, degraded int) {
+func wantOneBurst(t *testing.T, limiters ...*Limiter) (c *plans.Cluster, degraded int) {
 	t.Helper()
 	c = clusterWith(requestRate(0.001, 4))
 	admitted := 0
 	for i := range 12 {
-		adm, report, _ := gates[i%len(gates)].Admit(c, &Ask{Fingerprint: uint64(i + 1)}, time.Now())
+		adm, report, _ := limiters[i%len(limiters)].Admit(c, &Ask{Fingerprint: uint64(i + 1)}, time.Now())
 		admitted, degraded = admitted+int(flag(adm != nil)), degraded+int(flag(report.Alone))
 	}
 	if admitted != 4 {
@@ -93,8 +93,8 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 			t.Parallel()
 			explicit, entry, primary := topology(t)
 			explicit.Budget = testBudget
-			a := runningGate(t, WithFleet(explicit))
-			b := runningGate(t, WithFleet(FleetOptions{Redis: &redis.Options{Addr: entry.Addr()}, Budget: testBudget}))
+			a := runningLimiter(t, WithFleet(explicit))
+			b := runningLimiter(t, WithFleet(FleetOptions{Redis: &redis.Options{Addr: entry.Addr()}, Budget: testBudget}))
 			shared := func() (c *plans.Cluster) {
 				awaitStatus(t, healthy(2), a, b)
 				for range 20 { // enough to reach every node
@@ -108,7 +108,7 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 			shared()
 			primary.Kill()
 			awaitStatus(t, func(FleetStatus) bool {
-				for _, g := range []*Gate{a, b} {
+				for _, g := range []*Limiter{a, b} {
 					admit(t, g, clusterWith(requestRate(1, 2)), pop(), time.Now()) // requests are served meanwhile
 				}
 				return a.fleet().pipe.Failure() != nil && b.fleet().pipe.Failure() != nil
@@ -131,7 +131,7 @@ func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
 	t.Parallel()
 	link := redistest.NewLink(t, redistest.New(t).Options())
 	link.Slow(time.Second) // one round trip fits the budget; a handshake before it does not
-	g := runningGate(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
+	g := runningLimiter(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
 	awaitStatus(t, func(FleetStatus) bool { return g.fleet().identity.Load() != 0 }, g)
 	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Alone {
 		t.Fatalf("%+v, %v: %v", report, err, g.fleet().pipe.Failure())
@@ -142,7 +142,7 @@ func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
 func TestAnEvictionPolicyIsReported(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
-	g := newFleetWorld(t, server.Options(), false).gate(nil)
+	g := newFleetWorld(t, server.Options(), false).limiter(nil)
 	c := clusterWith(messageRate(1_000_000, 1_000_000))
 	load := steady.Start(t, func() error {
 		a, _, err := g.Admit(c, push(1), start)
@@ -168,17 +168,17 @@ func TestAnEvictionPolicyIsReported(t *testing.T) {
 func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	pair := func(t *testing.T, addresses ...*redis.Options) (gates []*Gate) {
+	pair := func(t *testing.T, addresses ...*redis.Options) (limiters []*Limiter) {
 		store := meter.NewStore(pgtest.New(t, migrations.Gateway))
 		for _, o := range addresses {
 			options := []Option{WithPeers(store)}
 			if o != nil {
 				options = append(options, WithFleet(FleetOptions{Redis: o, Budget: testBudget, Absences: store}))
 			}
-			gates = append(gates, runningGate(t, options...))
+			limiters = append(limiters, runningLimiter(t, options...))
 		}
-		awaitStatus(t, func(s FleetStatus) bool { return s.Gateways == 2 }, gates...)
-		return gates
+		awaitStatus(t, func(s FleetStatus) bool { return s.Gateways == 2 }, limiters...)
+		return limiters
 	}
 	wrongPassword := func(o *redis.Options) *redis.Options {
 		o.Username, o.Password = "nobody", "wrong"
@@ -187,9 +187,9 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 	multiplied := reports("plans are enforced more than once")
 	for name, test := range map[string]func(*testing.T, *redistest.Server){
 		"a wrong password divides the plan": func(t *testing.T, s *redistest.Server) {
-			gates := pair(t, wrongPassword(s.Options()), wrongPassword(s.Options()))
-			awaitStatus(t, reports("misconfigured: WRONGPASS"), gates...)
-			wantOneBurst(t, gates...)
+			limiters := pair(t, wrongPassword(s.Options()), wrongPassword(s.Options()))
+			awaitStatus(t, reports("misconfigured: WRONGPASS"), limiters...)
+			wantOneBurst(t, limiters...)
 		},
 		"a gateway that never reached Redis keeps its share": func(t *testing.T, s *redistest.Server) {
 			g := pair(t, s.Options(), wrongPassword(s.Options()))[0]
@@ -214,11 +214,11 @@ func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	peers := WithPeers(meter.NewStore(pgtest.New(t, migrations.Gateway)))
-	testGate(peers).countPeers(t.Context()) // has no Redis, and never announces itself again
+	testLimiter(peers).countPeers(t.Context()) // has no Redis, and never announces itself again
 	w := newFleetWorld(t, redistest.Options(t), false)
-	gates := []*Gate{w.gate(nil, peers), w.gate(nil, peers)}
+	limiters := []*Limiter{w.limiter(nil, peers), w.limiter(nil, peers)}
 	for i := range 4 * mismatchRounds {
-		g := gates[i%2]
+		g := limiters[i%2]
 		g.fleet().beat(start)
 		if g.countPeers(t.Context()); g.FleetStatus().Problem != "" {
 			t.Fatal(g.FleetStatus().Problem)
@@ -230,7 +230,7 @@ func TestTheWarningOfMultipliedPlansEndsWithItsCause(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	store := meter.NewStore(pgtest.New(t, migrations.Gateway))
-	g, withoutRedis := newFleetWorld(t, redistest.Options(t), false).gate(nil, WithPeers(store)), testGate(WithPeers(store))
+	g, withoutRedis := newFleetWorld(t, redistest.Options(t), false).limiter(nil, WithPeers(store)), testLimiter(WithPeers(store))
 	multiplied := func() bool {
 		admit(t, g, clusterWith(requestRate(1, 2)), pop(), start)
 		g.countPeers(t.Context())

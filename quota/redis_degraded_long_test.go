@@ -63,7 +63,7 @@ func TestDegradedGatewayKeepsItsShare(t *testing.T) {
 					r.run(time.Second)
 					link.Cut()
 					r.run(10 * time.Second)
-					others := r.gates[0].fleet()
+					others := r.limiters[0].fleet()
 					if missing, dead := others.missing.Load(), others.dead.Load(); missing != 1 || dead != 0 {
 						t.Fatalf("%d missing, %d dead while it says that it is alone, want 1 and 0", missing, dead)
 					}
@@ -74,7 +74,7 @@ func TestDegradedGatewayKeepsItsShare(t *testing.T) {
 					}
 					if link.Heal(); !test.dead {
 						r.run(2 * time.Second)
-						if !r.gates[2].fleet().connected() || others.missing.Load()+others.dead.Load() != 0 {
+						if !r.limiters[2].fleet().connected() || others.missing.Load()+others.dead.Load() != 0 {
 							t.Fatal("the gateway has not come back")
 						}
 					}

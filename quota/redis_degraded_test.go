@@ -37,7 +37,7 @@ func TestDegradedGatewayRegistersItself(t *testing.T) {
 	db := pgtest.New(t, migrations.Gateway)
 	link := redistest.NewLink(t, redistest.Options(t))
 	said := make(chan string, 1)
-	g := NewGate(slog.New(slog.DiscardHandler), WithFleet(FleetOptions{
+	g := NewLimiter(slog.New(slog.DiscardHandler), WithFleet(FleetOptions{
 		Redis: link.Options(), Prefix: "test:" + uuid.NewString(), Absences: saidAlone{meter.NewStore(db), said},
 	}))
 	ctx, stop := context.WithCancel(t.Context())

@@ -18,9 +18,9 @@ import (
 func TestTheScriptCountsAsTheBucketDoes(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)
-	shared := w.gate(nil)
+	shared := w.limiter(nil)
 	rapid.Check(t, func(t *rapid.T) {
-		local := NewGate(slog.New(slog.DiscardHandler))
+		local := NewLimiter(slog.New(slog.DiscardHandler))
 		rate := rapid.Float64Range(0.001, 50)
 		plan := func(l *plans.Limits) {
 			l.RequestsPerSecond, l.RequestsBurst = new(rate.Draw(t, "rate")), new(float64(rapid.IntRange(1, 30).Draw(t, "burst")))

@@ -36,7 +36,7 @@ func TestProtectedModeIsReportedAsMisconfigured(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			o.Budget = testBudget
-			awaitStatus(t, reports("misconfigured: unsupported server: Redis runs in protected mode"), runningGate(t, WithFleet(o)))
+			awaitStatus(t, reports("misconfigured: unsupported server: Redis runs in protected mode"), runningLimiter(t, WithFleet(o)))
 		})
 	}
 }
@@ -45,7 +45,7 @@ func TestTheClientLimitOfRedisIsReported(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	server.Do("config", "set", "maxclients", "1") // the test's own connection
-	g := runningGate(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget}))
+	g := runningLimiter(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget}))
 	awaitStatus(t, reports("raise maxclients"), g)
 	server.Do("config", "set", "maxclients", "100")
 	awaitStatus(t, healthy(1), g)

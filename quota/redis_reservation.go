@@ -24,7 +24,7 @@ const (
 type reservation struct {
 	advance     int64 // unspent
 	fullAdvance int64 // advance after its last top-up
-	expires     int64 // of the advance, on the gate's clock
+	expires     int64 // of the advance, on the limiter's clock
 	change      int64 // of the reserved amount, not yet reported
 	reported    int64 // this gateway's monthly usage as last reported
 	lost        bool  // Redis has lost the usage, which must be reloaded

@@ -12,7 +12,7 @@ import (
 func TestALoneSentinelAddressSelectsItsDatabase(t *testing.T) {
 	t.Parallel()
 	sentinel, primary := redistest.NewSentinel(t)
-	g := runningGate(t, WithFleet(FleetOptions{Redis: &redis.Options{Addr: sentinel.Addr(), DB: 2}, Budget: testBudget}))
+	g := runningLimiter(t, WithFleet(FleetOptions{Redis: &redis.Options{Addr: sentinel.Addr(), DB: 2}, Budget: testBudget}))
 	awaitStatus(t, healthy(1), g)
 	primary.Await("db2:keys=", "info", "keyspace")
 }
@@ -45,8 +45,8 @@ func TestAnOldRedisIsReportedAsMisconfigured(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	for _, old := range []oldServer{{strictHello: true}, {}} {
-		hooked := func(g *Gate) { g.fleet().pipe.Client().AddHook(old) }
-		g := runningGate(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget}), hooked)
+		hooked := func(g *Limiter) { g.fleet().pipe.Client().AddHook(old) }
+		g := runningLimiter(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget}), hooked)
 		awaitStatus(t, reports("misconfigured: unsupported server: Redis 6.2 or newer is required"), g)
 	}
 }
@@ -55,5 +55,5 @@ func TestRedisIsUsedWithoutPermissionForInfo(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	server.Do("acl", "setuser", "default", "-info")
-	awaitStatus(t, healthy(1), runningGate(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget})))
+	awaitStatus(t, healthy(1), runningLimiter(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget})))
 }

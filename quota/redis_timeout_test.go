@@ -12,21 +12,21 @@ import (
 )
 
 // twoGateways returns two gateways that know of each other.
-func twoGateways(t *testing.T, leases bool) []*Gate {
+func twoGateways(t *testing.T, leases bool) []*Limiter {
 	r := newFleetRun(t, newFleetWorld(t, redistest.Options(t), leases), 2)
 	r.meet()
-	return r.gates
+	return r.limiters
 }
 
 // timeOut does what a reply after redis.budget does.
-func timeOut(gates ...*Gate) {
-	for _, g := range gates {
+func timeOut(limiters ...*Limiter) {
+	for _, g := range limiters {
 		g.fleet().pipe.Fail(context.DeadlineExceeded)
 	}
 }
 
-func reconnect(now time.Time, gates ...*Gate) {
-	for _, g := range gates {
+func reconnect(now time.Time, limiters ...*Limiter) {
+	for _, g := range limiters {
 		g.fleet().beat(now)
 		g.fleet().tend(now)
 		heard(g)
@@ -34,7 +34,7 @@ func reconnect(now time.Time, gates ...*Gate) {
 }
 
 // admitAll returns the number of requests that a gateway admits at one instant.
-func admitAll(g *Gate, c *plans.Cluster, now time.Time) (admitted int) {
+func admitAll(g *Limiter, c *plans.Cluster, now time.Time) (admitted int) {
 	for ; ; admitted++ {
 		if _, _, err := g.Admit(c, pop(), now); err != nil {
 			return admitted
@@ -49,7 +49,7 @@ func TestABriefRedisTimeoutAddsNothingToThePlan(t *testing.T) {
 	for _, leases := range []bool{false, true} {
 		for _, perKey := range []bool{false, true} {
 			t.Run(fmt.Sprintf("leases %t, per key %t", leases, perKey), func(t *testing.T) {
-				gates, c, ask := twoGateways(t, leases), clusterWith(requestRate(20, 30)), push(1)
+				limiters, c, ask := twoGateways(t, leases), clusterWith(requestRate(20, 30)), push(1)
 				if perKey {
 					c, ask.Key = clusterWith(nil), keyWith(keyRequests(20, 30))
 				}
@@ -57,15 +57,15 @@ func TestABriefRedisTimeoutAddsNothingToThePlan(t *testing.T) {
 				for at := 0 * ms; at <= 2010*ms; at += 10 * ms {
 					switch at {
 					case 1010 * ms:
-						timeOut(gates[1])
+						timeOut(limiters[1])
 					case 1110 * ms:
-						reconnect(start.Add(at), gates[1])
+						reconnect(start.Add(at), limiters[1])
 					}
 					for client := range 4 {
-						if _, err := send(gates[client%2], c, ask, stored, start.Add(at)); err == nil {
+						if _, err := send(limiters[client%2], c, ask, stored, start.Add(at)); err == nil {
 							admitted++
 						}
-						heard(gates[client%2])
+						heard(limiters[client%2])
 					}
 				}
 				if admitted != 70 {
@@ -92,9 +92,9 @@ func TestABriefRedisTimeoutDebitsOnlyUnpaidTokens(t *testing.T) {
 		"in a longer outage": {spent: 15, lasts: 1200 * time.Millisecond, want: 24},
 	} {
 		t.Run(name, func(t *testing.T) {
-			gates, c := twoGateways(t, false), clusterWith(requestRate(20, 30))
-			timeOut(gates...)
-			for _, g := range gates {
+			limiters, c := twoGateways(t, false), clusterWith(requestRate(20, 30))
+			timeOut(limiters...)
+			for _, g := range limiters {
 				for i := range test.spent + test.refunded {
 					if a := admit(t, g, c, pop(), start); i < test.refunded {
 						g.Refund(a, start)
@@ -102,8 +102,8 @@ func TestABriefRedisTimeoutDebitsOnlyUnpaidTokens(t *testing.T) {
 				}
 			}
 			now := start.Add(test.lasts)
-			reconnect(now, gates...)
-			if got := admitAll(gates[0], c, now); got != test.want {
+			reconnect(now, limiters...)
+			if got := admitAll(limiters[0], c, now); got != test.want {
 				t.Errorf("the bucket holds %d tokens after the outage, want %d", got, test.want)
 			}
 		})
@@ -113,7 +113,7 @@ func TestABriefRedisTimeoutDebitsOnlyUnpaidTokens(t *testing.T) {
 // A push with more names than fit in one call is only checked in Redis once its names are over a limit.
 func TestManyNamesOverAShadowLimitStillPayTheRate(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(limits(requestRate(1, 1), func(l *plans.Limits) {
 		l.MaxPartitionsPerQueue, l.Modes = new(int64(1)), map[string]plans.Mode{plans.LimitPartitions: plans.Shadow}
 	}))
@@ -139,7 +139,7 @@ func TestAListingFreesANameThatATimeoutLeftReserved(t *testing.T) {
 		t.Run(limit, func(t *testing.T) {
 			w, names, now := newFleetWorld(t, redistest.Options(t), true), new(fakeSeeder), start
 			names.set(Pair{"q", "p"})
-			a, b := w.gate(names), w.gate(names, WithClock(func() time.Time { return now }))
+			a, b := w.limiter(names), w.limiter(names, WithClock(func() time.Time { return now }))
 			c := clusterWith(counted(2, 2))
 			seedAll(t, c, a, b)
 			held := admit(t, a, c, push(1, pairs[0]), now)

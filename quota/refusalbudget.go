@@ -13,7 +13,7 @@ const unlimitedRequestRate = 1000
 // DelayRefusal charges a refused request to the cluster's budget of refusals on this gateway, and returns how long to
 // delay its response: zero within the budget, and at most longest. A small refusal costs 1. The budget refills faster for
 // a plan with a higher request rate.
-func (g *Gate) DelayRefusal(c *plans.Cluster, cost int64, longest time.Duration, now time.Time) time.Duration {
+func (g *Limiter) DelayRefusal(c *plans.Cluster, cost int64, longest time.Duration, now time.Time) time.Duration {
 	perSecond := float64(unlimitedRequestRate)
 	if rate := c.Limits.RequestsPerSecond; rate != nil {
 		perSecond = *rate
@@ -28,7 +28,7 @@ func (g *Gate) DelayRefusal(c *plans.Cluster, cost int64, longest time.Duration,
 }
 
 // BodyRefusalAllowed reports whether the cluster's budget of refusals has room.
-func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
+func (g *Limiter) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
 	l := g.open(c, g.at(now))
 	defer l.mu.Unlock()
 	return !l.acc.refusals.InDebt(now)

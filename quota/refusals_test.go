@@ -8,7 +8,7 @@ import (
 
 func TestBrokerRefusalsAreCountedAcrossTheFleet(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(limits(messageRate(1, 10)))
 	for _, d := range plans.Definitions() {
 		a.BrokerRefused(c, d.Name)

@@ -10,7 +10,7 @@ import (
 
 func TestWaitingPollIsVisitedOnlyToRenewItsSlot(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
+	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(1)) })
 	admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	f, visits, end := a.fleet(), 0, start.Add(time.Minute)

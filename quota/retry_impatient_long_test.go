@@ -19,14 +19,14 @@ type impatient struct {
 
 // beside runs the client on the free plan, and every ten seconds a single message whose client obeys Retry-After. It
 // returns that client's longest wait and most attempts, and the share of the rate that was used.
-func (p impatient) beside(t *testing.T, gates []*Gate, seed uint64) (longest time.Duration, attempts int, used float64) {
+func (p impatient) beside(t *testing.T, limiters []*Limiter, seed uint64) (longest time.Duration, attempts int, used float64) {
 	const rate, burst, duration = 20, 100, 70 * time.Second
 	dice, c := rand.New(rand.NewPCG(seed, 0)), clusterWith(messageRate(rate, burst))
 	admitted := 0
 	offer := func(messages int, body uint64, now time.Time) (retryAfter time.Duration) {
 		ask := push(messages)
 		ask.Fingerprint = body
-		if _, err := send(gates[dice.IntN(len(gates))], c, ask, stored, now); err != nil {
+		if _, err := send(limiters[dice.IntN(len(limiters))], c, ask, stored, now); err != nil {
 			return time.Duration(err.RetryAfterSeconds()) * time.Second
 		}
 		if admitted += messages; float64(admitted) > burst+rate*now.Sub(start).Seconds() {

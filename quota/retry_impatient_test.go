@@ -10,7 +10,7 @@ import (
 func TestImmediateRetriesReserveNothing(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 3} {
-		gates, c, now := gatewaysOf(t, n), clusterWith(messageRate(1, 10)), start
+		limiters, c, now := gatewaysOf(t, n), clusterWith(messageRate(1, 10)), start
 		for i, try := range []struct {
 			messages int
 			body     uint64
@@ -18,7 +18,7 @@ func TestImmediateRetriesReserveNothing(t *testing.T) {
 		}{{6, 1, true}, {6, 2, false}, {6, 2, false}, {6, 2, false}, {6, 2, false}, {4, 3, true}} {
 			ask := push(try.messages)
 			ask.Fingerprint, now = try.body, now.Add(20*time.Millisecond)
-			if _, err := send(gates[i%n], c, ask, stored, now); (err == nil) != try.admitted {
+			if _, err := send(limiters[i%n], c, ask, stored, now); (err == nil) != try.admitted {
 				t.Errorf("%d gateways, request %d: %v", n, i, err)
 			}
 		}
@@ -28,12 +28,12 @@ func TestImmediateRetriesReserveNothing(t *testing.T) {
 func TestARaisedRateDropsTheTicketsOfTheOldOne(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 3} {
-		gates, c, now := gatewaysOf(t, n), clusterWith(messageRate(0.001, 3)), start
+		limiters, c, now := gatewaysOf(t, n), clusterWith(messageRate(0.001, 3)), start
 		admitted := func(requests int) (count int) {
 			for i := range requests {
 				ask := push(1)
 				ask.Fingerprint, now = 1, now.Add(20*time.Millisecond)
-				if _, err := send(gates[i%n], c, ask, stored, now); err == nil {
+				if _, err := send(limiters[i%n], c, ask, stored, now); err == nil {
 					count++
 				}
 			}
@@ -56,7 +56,7 @@ func TestRepeatedRefusalsCostNoTokens(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	for _, n := range []int{1, 3} {
-		gates := gatewaysOf(t, n)
+		limiters := gatewaysOf(t, n)
 		for _, tc := range []struct {
 			every, until time.Duration // of the repeats
 			resume       time.Duration
@@ -75,7 +75,7 @@ func TestRepeatedRefusalsCostNoTokens(t *testing.T) {
 				c, sent := clusterWith(requestRate(1, 3)), 0
 				admitted := func(body uint64, at time.Duration) bool {
 					sent++
-					_, err := send(gates[sent%n], c, &Ask{Fingerprint: body}, Outcome{}, start.Add(at))
+					_, err := send(limiters[sent%n], c, &Ask{Fingerprint: body}, Outcome{}, start.Add(at))
 					return err == nil
 				}
 				for range 3 {

@@ -15,7 +15,7 @@ func TestRepeatedBodiesOfManySizesDoNotWasteTheRate(t *testing.T) {
 	t.Parallel()
 	const rate, burst, seconds = 60, 20, 12
 	for seed := range uint64(100) {
-		g, c, dice := testGate(), clusterWith(messageRate(rate, burst)), rand.New(rand.NewPCG(seed, 0))
+		g, c, dice := testLimiter(), clusterWith(messageRate(rate, burst)), rand.New(rand.NewPCG(seed, 0))
 		admitted := 0
 		for at := -time.Second; at < seconds*time.Second; at += time.Duration(dice.IntN(28_000)) * time.Microsecond {
 			ask := push(1 + dice.IntN(2)*dice.IntN(burst))

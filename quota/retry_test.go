@@ -12,21 +12,21 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// gatewaysOf returns one local gate, or several that share a Redis.
-func gatewaysOf(t *testing.T, n int) []*Gate {
+// gatewaysOf returns one local limiter, or several that share a Redis.
+func gatewaysOf(t *testing.T, n int) []*Limiter {
 	if n == 1 {
-		return []*Gate{testGate()}
+		return []*Limiter{testLimiter()}
 	}
 	w := newFleetWorld(t, redistest.Options(t), true)
-	gates := make([]*Gate, n)
-	for i := range gates {
-		gates[i] = w.gate(nil)
+	limiters := make([]*Limiter, n)
+	for i := range limiters {
+		limiters[i] = w.limiter(nil)
 	}
-	return gates
+	return limiters
 }
 
 // send asks for a request as the gateway does, and settles it with o if it is admitted.
-func send(g *Gate, c *plans.Cluster, ask *Ask, o Outcome, now time.Time) (Report, *wire.Error) {
+func send(g *Limiter, c *plans.Cluster, ask *Ask, o Outcome, now time.Time) (Report, *wire.Error) {
 	if g.fleet() != nil {
 		defer heard(g)
 	}
@@ -54,7 +54,7 @@ type producers struct {
 }
 
 // run returns the most attempts that a push needed and the share of the rate that was used. It checks the admission bound.
-func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, used float64) {
+func (p producers) run(t *testing.T, limiters []*Limiter, seed uint64) (attempts int, used float64) {
 	dice := rand.New(rand.NewPCG(seed, 0))
 	c := clusterWith(limits(requestRate(3*p.rate, 6*p.rate), messageRate(p.rate, p.burst)))
 	if p.countsRequests {
@@ -72,7 +72,7 @@ func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, 
 			if ask.Fingerprint = 1; !p.identical {
 				ask.Fingerprint = uint64(i<<16 + left)
 			}
-			if _, err := send(gates[dice.IntN(len(gates))], c, ask, stored, now); err != nil {
+			if _, err := send(limiters[dice.IntN(len(limiters))], c, ask, stored, now); err != nil {
 				who.at = who.at.Add(time.Duration(err.RetryAfterSeconds()*(800+dice.IntN(401))) * time.Millisecond)
 				return
 			}
@@ -90,7 +90,7 @@ func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, 
 	all = append(all, &caller{at: start, step: func(who *caller) {
 		if who.done = running == 0 || p.groups == 0; backlog > 0 && !who.done {
 			ask := &Ask{Cost: wire.CostDelivery, Fingerprint: 1 << 63}
-			if _, err := send(gates[dice.IntN(len(gates))], c, ask, Outcome{Delivered: backlog}, who.at); err == nil {
+			if _, err := send(limiters[dice.IntN(len(limiters))], c, ask, Outcome{Delivered: backlog}, who.at); err == nil {
 				spent, backlog = spent+backlog, 0
 			}
 		}
@@ -119,7 +119,7 @@ func TestClientsThatIgnoreRetryAfterStillGetTheRate(t *testing.T) {
 	t.Parallel()
 	for _, identical := range []bool{true, false} {
 		for _, plan := range []struct{ rate, burst float64 }{{10, 20}, {20, 10}, {20, 100}} {
-			g, c, dice := testGate(), clusterWith(messageRate(plan.rate, plan.burst)), rand.New(rand.NewPCG(1, 0))
+			g, c, dice := testLimiter(), clusterWith(messageRate(plan.rate, plan.burst)), rand.New(rand.NewPCG(1, 0))
 			admitted := 0
 			for at := time.Duration(0); at < time.Minute; at += 20 * time.Millisecond {
 				ask := push(1 + dice.IntN(2)*dice.IntN(5))
@@ -148,10 +148,10 @@ func TestSingleClientIsAdmittedAfterRetryAfterWithAnyBody(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	for _, n := range []int{1, 3} {
-		gates, c, now := gatewaysOf(t, n), clusterWith(requestRate(0.4, 1)), start
+		limiters, c, now := gatewaysOf(t, n), clusterWith(requestRate(0.4, 1)), start
 		dice, due := rand.New(rand.NewPCG(1, 0)), true
 		for i := range 400 {
-			_, err := send(gates[dice.IntN(n)], c, &Ask{Fingerprint: uint64(max(1, i-200))}, Outcome{}, now)
+			_, err := send(limiters[dice.IntN(n)], c, &Ask{Fingerprint: uint64(max(1, i-200))}, Outcome{}, now)
 			if err != nil && due {
 				t.Fatalf("%d gateways, request %d: %v", n, i, err)
 			}

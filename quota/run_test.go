@@ -20,7 +20,7 @@ import (
 )
 
 // together makes the requests wait for one round trip, in their order, and returns what was admitted. Meanwhile others end.
-func together(g *Gate, c *plans.Cluster, asks []*Ask, now time.Time, end func()) []*Admission {
+func together(g *Limiter, c *plans.Cluster, asks []*Ask, now time.Time, end func()) []*Admission {
 	p := &g.fleet().pipe
 	lane := g.fleet().keysOf(c.ID).lane
 	busy, release := make(chan struct{}), make(chan struct{})
@@ -171,7 +171,7 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 	for _, leases := range []bool{false, true} {
 		t.Run(fmt.Sprintf("leases %v", leases), func(t *testing.T) {
 			w := newFleetWorld(t, server.Options(), leases)
-			g := w.gate(nil, WithMonths(newFakeMonths()))
+			g := w.limiter(nil, WithMonths(newFakeMonths()))
 			client := redis.NewClient(server.Options())
 			t.Cleanup(func() { _ = client.Close() })
 			d := &double{t: t, client: client, from: w.prefix, to: "double:" + w.prefix}
@@ -197,7 +197,7 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 }
 
 // offerTogether has crowds of requests decided by a cluster of its own.
-func offerTogether(t *testing.T, rt *rapid.T, g *Gate) {
+func offerTogether(t *testing.T, rt *rapid.T, g *Limiter) {
 	rate := rapid.Float64Range(0.001, 200)
 	most := func(n int64, name string) *int64 {
 		if rapid.Bool().Draw(rt, name+" is limited") {

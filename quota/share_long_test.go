@@ -48,7 +48,7 @@ func (b *bound) take(t *testing.T, n int, now time.Time) {
 }
 
 // run lets the workers use up the bursts, and then runs both for d.
-func (w drain) run(t *testing.T, workerGates, producerGates []*Gate, d time.Duration, seed uint64) (r drainResult) {
+func (w drain) run(t *testing.T, workerLimiters, producerLimiters []*Limiter, d time.Duration, seed uint64) (r drainResult) {
 	dice, begin := rand.New(rand.NewPCG(seed, 0)), start.Add(10*time.Second)
 	c, key := clusterWith(limits(requestRate(60, 120), messageRate(20, 100))), (*plans.Key)(nil)
 	messages, requests, withAcks := bound{rate: 20, burst: 100}, bound{rate: 60, burst: 120}, bound{rate: 60, burst: 240}
@@ -61,7 +61,7 @@ func (w drain) run(t *testing.T, workerGates, producerGates []*Gate, d time.Dura
 		c = edited(c, limits(requestRate(60, 120), messageRate(20, 100), maxDelay(25*time.Second)))
 		messages.burst += float64(max(0, w.batch-50))
 	}
-	try := func(who *caller, g *Gate, ask *Ask, o Outcome) bool {
+	try := func(who *caller, g *Limiter, ask *Ask, o Outcome) bool {
 		now := who.at
 		who.at = now.Add(time.Duration(2+dice.IntN(20)) * time.Millisecond)
 		report, err := send(g, c, ask, o, now)
@@ -93,7 +93,7 @@ func (w drain) run(t *testing.T, workerGates, producerGates []*Gate, d time.Dura
 	for range w.workers {
 		ack, leased := &Ask{Cost: wire.CostSettle, Key: key, Fingerprint: dice.Uint64()}, w.extends
 		all = append(all, &caller{at: start, step: func(who *caller) {
-			g := workerGates[dice.IntN(len(workerGates))]
+			g := workerLimiters[dice.IntN(len(workerLimiters))]
 			if leased {
 				leased = !try(who, g, ack, Outcome{}) || w.extends
 			} else if leased = try(who, g, &Ask{Cost: wire.CostDelivery, Key: key, Fingerprint: 1}, delivered(w.perPop)); leased {
@@ -105,11 +105,11 @@ func (w drain) run(t *testing.T, workerGates, producerGates []*Gate, d time.Dura
 		}})
 	}
 	for range w.producers {
-		var g *Gate
+		var g *Limiter
 		ask := &Ask{Cost: wire.CostMessages, Key: key, Messages: w.batch, Overdraft: w.delayed, Fingerprint: dice.Uint64()}
 		all = append(all, &caller{at: begin, step: func(who *caller) {
 			if ask.Delay == nil {
-				g, ask.DelayUntil = producerGates[dice.IntN(len(producerGates))], who.at.Add(c.Limits.MaxDelay())
+				g, ask.DelayUntil = producerLimiters[dice.IntN(len(producerLimiters))], who.at.Add(c.Limits.MaxDelay())
 			}
 			if r.attempts = max(r.attempts, who.attempts+1); try(who, g, ask, stored) {
 				r.pushed += float64(w.batch) / d.Seconds()
@@ -144,10 +144,10 @@ var drains = map[string]struct {
 	"extensions":                  {drain{workers: 16, extends: true, producers: 1, batch: 1, requestsOnly: true}, 13, 0},
 }
 
-func checkDrain(t *testing.T, name string, gates []*Gate, d time.Duration, seed uint64) {
+func checkDrain(t *testing.T, name string, limiters []*Limiter, d time.Duration, seed uint64) {
 	t.Helper()
 	want := drains[name]
-	got := want.run(t, gates, gates, d, seed)
+	got := want.run(t, limiters, limiters, d, seed)
 	if got.attempts > 5 || got.pushed < want.pushed || got.delivered < want.delivered {
 		t.Errorf("%s, seed %d: got %+v, want at most 5 attempts, %v pushed and %v delivered", name, seed, got, want.pushed, want.delivered)
 	}
@@ -172,14 +172,14 @@ func TestProducersKeepAShareInDegradedMode(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), true)
 	w.size = 3
-	gates := []*Gate{w.gate(nil), w.gate(nil), w.gate(nil)}
-	for _, g := range gates {
+	limiters := []*Limiter{w.limiter(nil), w.limiter(nil), w.limiter(nil)}
+	for _, g := range limiters {
 		g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	}
 	for _, name := range []string{"half-second jobs", "many producers", "Kafka", "the request rate"} {
 		want := drains[name]
 		// A client that keeps its connection has the share of one gateway.
-		if got := want.run(t, gates, gates[:1], time.Minute, 1); got.attempts > 5 || got.pushed < want.pushed/3 || got.delivered < want.delivered {
+		if got := want.run(t, limiters, limiters[:1], time.Minute, 1); got.attempts > 5 || got.pushed < want.pushed/3 || got.delivered < want.delivered {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}

@@ -16,7 +16,7 @@ func retriedPush(n int) *Ask {
 }
 
 // wantWait sends a request and checks its Retry-After. Zero means that it must be admitted.
-func wantWait(t *testing.T, g *Gate, c *plans.Cluster, ask *Ask, at, want time.Duration) Report {
+func wantWait(t *testing.T, g *Limiter, c *plans.Cluster, ask *Ask, at, want time.Duration) Report {
 	t.Helper()
 	report, err := send(g, c, ask, stored, start.Add(at))
 	if (err == nil) != (want == 0) || err != nil && (err.RetryAfter-want).Abs() > time.Millisecond {
@@ -25,17 +25,17 @@ func wantWait(t *testing.T, g *Gate, c *plans.Cluster, ask *Ask, at, want time.D
 	return report
 }
 
-// eachBackend runs a test on one local gate, and on two that share a Redis.
-func eachBackend(t *testing.T, test func(t *testing.T, a, b *Gate)) {
+// eachBackend runs a test on one local limiter, and on two that share a Redis.
+func eachBackend(t *testing.T, test func(t *testing.T, a, b *Limiter)) {
 	t.Parallel()
 	for name, n := range map[string]int{"local": 1, "redis": 2} {
-		gates := gatewaysOf(t, n)
-		t.Run(name, func(t *testing.T) { test(t, gates[0], gates[n-1]) })
+		limiters := gatewaysOf(t, n)
+		t.Run(name, func(t *testing.T) { test(t, limiters[0], limiters[n-1]) })
 	}
 }
 
 func TestDeliveriesDoNotLowerTheProducersShare(t *testing.T) {
-	eachBackend(t, func(t *testing.T, a, b *Gate) {
+	eachBackend(t, func(t *testing.T, a, b *Limiter) {
 		c := clusterWith(messageRate(20, 100))
 		deliver := func(at time.Duration) {
 			if _, err := send(b, c, pop(), delivered(1000), start.Add(at)); err != nil {
@@ -62,7 +62,7 @@ func TestDeliveriesDoNotLowerTheProducersShare(t *testing.T) {
 }
 
 func TestDeliveriesOfABurstAreNotTakenForABacklog(t *testing.T) {
-	eachBackend(t, func(t *testing.T, a, b *Gate) {
+	eachBackend(t, func(t *testing.T, a, b *Limiter) {
 		c := clusterWith(messageRate(20, 100))
 		wantWait(t, a, c, retriedPush(80), 0, 0)
 		wantWait(t, a, c, retriedPush(60), 0, 2*time.Second)
@@ -75,7 +75,7 @@ func TestDeliveriesOfABurstAreNotTakenForABacklog(t *testing.T) {
 }
 
 func TestConsumersLeaveTheProducersShareOfRequests(t *testing.T) {
-	eachBackend(t, func(t *testing.T, a, b *Gate) {
+	eachBackend(t, func(t *testing.T, a, b *Limiter) {
 		c, ack := clusterWith(requestRate(4, 8)), &Ask{Cost: wire.CostSettle}
 		for range 16 {
 			wantWait(t, b, c, ack, 0, 0)
@@ -90,7 +90,7 @@ func TestConsumersLeaveTheProducersShareOfRequests(t *testing.T) {
 }
 
 func TestTheShareDoesNotForgiveAnOverdraft(t *testing.T) {
-	eachBackend(t, func(t *testing.T, a, b *Gate) {
+	eachBackend(t, func(t *testing.T, a, b *Limiter) {
 		c, large := clusterWith(messageRate(20, 100)), retriedPush(500)
 		large.Overdraft = true
 		wantWait(t, a, c, large, 0, 0)

@@ -10,9 +10,9 @@ import (
 
 func TestStatusCoversTheFleet(t *testing.T) {
 	t.Parallel()
-	a, b, _ := pairOfGates(t)
-	local := testGate(WithSeeder(new(fakeSeeder)))
-	for serving, asked := range map[*Gate]*Gate{a: b, local: local} {
+	a, b, _ := pairOfLimiters(t)
+	local := testLimiter(WithSeeder(new(fakeSeeder)))
+	for serving, asked := range map[*Limiter]*Limiter{a: b, local: local} {
 		c := clusterWith(limits(messageRate(1, 10), counted(5, 5), modes(plans.Shadow, plans.LimitBatch), func(l *plans.Limits) {
 			l.MaxBatchItems, l.MaxParkedPops = new(int64(5)), new(int64(5))
 		}))
@@ -26,7 +26,7 @@ func TestStatusCoversTheFleet(t *testing.T) {
 			serving.fleet().flushRefusals()
 			heard(serving)
 		}
-		for _, g := range []*Gate{asked, serving, asked} { // reading changes nothing
+		for _, g := range []*Limiter{asked, serving, asked} { // reading changes nothing
 			status := g.Status(t.Context(), c, later)
 			of := status.Limits
 			if m := of[limitMessages]; status.Partial || m.Bucket.Level != 4 || m.Refused.Count != 2 || !m.Refused.Last.Equal(later) {

@@ -37,7 +37,7 @@ func (g *gateway) openUsageJournal(pool *pgxpool.Pool) (*meter.Journal, error) {
 	if g.options.dir != nil {
 		dir = g.options.dir.Path("usage")
 	}
-	j, err := meter.OpenJournal(g.log.With("part", "usage"), meter.NewStore(pool), dir, g.proxy.Gate().Name(), g.metrics)
+	j, err := meter.OpenJournal(g.log.With("part", "usage"), meter.NewStore(pool), dir, g.proxy.Limiter().Name(), g.metrics)
 	if err != nil {
 		return nil, fmt.Errorf("data: open the usage journal: %w", err)
 	}

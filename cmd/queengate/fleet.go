@@ -42,11 +42,11 @@ func rememberFleet(o *quota.FleetOptions, dir *datadir.Dir, log *slog.Logger) {
 
 // fleetHealth shows how limits are decided, and what is wrong with that. It never fails readiness: all gateways would be
 // taken out of service at once.
-func fleetHealth(gate *quota.Gate) obs.Health {
+func fleetHealth(limiter *quota.Limiter) obs.Health {
 	return func(context.Context) (string, error) {
-		if problem := gate.FleetStatus().Problem; problem != "" {
-			return obs.Degraded(gate.Standing() + "; " + problem), nil
+		if problem := limiter.FleetStatus().Problem; problem != "" {
+			return obs.Degraded(limiter.Standing() + "; " + problem), nil
 		}
-		return gate.Standing(), nil
+		return limiter.Standing(), nil
 	}
 }

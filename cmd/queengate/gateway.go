@@ -113,9 +113,9 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	if err := g.cache.Load(ctx); err != nil {
 		return fmt.Errorf("postgres.control_dsn: %w", err)
 	}
-	gate := g.proxy.Gate()
+	limiter := g.proxy.Limiter()
 	maps.Copy(p.health, g.proxy.Health())
-	p.health["redis"], p.health["control"] = fleetHealth(gate), controlHealth(g.cache)
+	p.health["redis"], p.health["control"] = fleetHealth(limiter), controlHealth(g.cache)
 	p.group.Add("book", g.cache)
 
 	brokers, err := p.config.Gateway.BrokersByCell()
@@ -123,14 +123,14 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 		return usageError{err}
 	}
 	g.addAnnouncer(brokers)
-	p.group.Add("quota", gate)
+	p.group.Add("quota", limiter)
 
 	// Not the admin pool: a flood of logins must not prolong a cluster's pause.
 	mover := move.New(move.Options{Log: p.log.With("part", "move"), Pool: o.pool, Key: o.key, Brokers: brokers, Metrics: p.metrics, Lineage: p.lineage.Claim})
 
-	// The wiper erases usage through the gate, so it must stop before the gate does.
+	// The wiper erases usage through the limiter, so it must stop before the limiter does.
 	wiper := wipe.New(wipe.Options{
-		Log: p.log.With("part", "wipe"), Pool: o.pool, Cells: deletingCells{g.proxy.Cells(), mover}, Erase: gate.Erase,
+		Log: p.log.With("part", "wipe"), Pool: o.pool, Cells: deletingCells{g.proxy.Cells(), mover}, Erase: limiter.Erase,
 		Settle: p.config.Gateway.WipeSettle, Metrics: p.metrics,
 	})
 	g.cache.OnChange(wiper.Follow)
@@ -232,7 +232,7 @@ func (g *gateway) newProxy() error {
 		}
 		for _, cluster := range old.Clusters() {
 			if new.ClusterByID(cluster.ID) == nil {
-				g.proxy.Gate().Forget(cluster.ID)
+				g.proxy.Limiter().Forget(cluster.ID)
 			}
 		}
 	})

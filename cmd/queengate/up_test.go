@@ -69,13 +69,13 @@ func TestRedisIsShownAsItIs(t *testing.T) {
 				o.Prefix = "test:" + t.Name()
 				options = append(options, quota.WithFleet(*o))
 			}
-			gate := quota.NewGate(slog.New(slog.DiscardHandler), options...)
+			limiter := quota.NewLimiter(slog.New(slog.DiscardHandler), options...)
 			ctx, stop := context.WithCancel(t.Context())
 			stop() // it begins with a heartbeat, and takes leave
-			if err := gate.Run(ctx); err != nil {
+			if err := limiter.Run(ctx); err != nil {
 				t.Error(err)
 			}
-			if fact, err := fleetHealth(gate)(t.Context()); err != nil || !strings.Contains(fact, tc.want) {
+			if fact, err := fleetHealth(limiter)(t.Context()); err != nil || !strings.Contains(fact, tc.want) {
 				t.Errorf("got %q, %v, want %q", fact, err, tc.want)
 			}
 		})

@@ -59,8 +59,8 @@ func readUsage(c *call) (u usage, err error) {
 
 	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
 	defer cancel()
-	u.status = gateway.Gate().Status(ctx, u.cluster, time.Now())
-	u.levels = gateway.Gate().Snapshot(u.cluster, time.Now())
+	u.status = gateway.Limiter().Status(ctx, u.cluster, time.Now())
+	u.levels = gateway.Limiter().Snapshot(u.cluster, time.Now())
 	// The gateway tracks storage only for busy clusters with a storage limit, so ask the cell.
 	if bytes, err := gateway.Cells().Retained(ctx, u.cluster); err == nil {
 		u.retained = &bytes

@@ -178,7 +178,7 @@ func planMembers(c *call, condition string, arg any) ([]planMember, error) {
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (planMember, error) {
 		m, err := pgx.RowToStructByPos[planMember](row)
 		if live := c.api.opts.Cache.Snapshot().ClusterByID(m.ID); live != nil { // this gateway's count may not be saved yet
-			m.MonthMessages = max(m.MonthMessages, c.api.opts.Gateway.Gate().Snapshot(live, time.Now()).MonthMessages)
+			m.MonthMessages = max(m.MonthMessages, c.api.opts.Gateway.Limiter().Snapshot(live, time.Now()).MonthMessages)
 		}
 		return m, err
 	})

@@ -20,7 +20,7 @@ func getStatus(c *call) (wire.GatewayStatus, error) {
 			ARRAY(SELECT gateway FROM queengate.gateways_alone WHERE said_at > now() - interval '5 seconds' ORDER BY 1)) AS redis`)
 	s.Gateway, _ = os.Hostname() // empty if the system has none
 	s.Version, s.StartedAt, s.SyncedAt = c.api.opts.Version, c.api.started, c.api.opts.Cache.Synced()
-	fleet := c.api.opts.Gateway.Gate().FleetStatus()
+	fleet := c.api.opts.Gateway.Limiter().FleetStatus()
 	s.Redis.State, s.Redis.Mode, s.Redis.Gateways, s.Redis.Problem = redisStates[fleet.Redis], fleet.Mode, fleet.Gateways, fleet.Problem
 	return s, err
 }

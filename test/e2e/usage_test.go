@@ -42,7 +42,7 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// Three gates with their journals run on a simulated clock, across the end of the month in a zone with a 45-minute offset.
+// Three limiters with their journals run on a simulated clock, across the end of the month in a zone with a 45-minute offset.
 func TestUsageAtTheEndOfAMonth(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), shared(t).newCluster(t, "")
@@ -57,18 +57,18 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 
 	for range 3 {
 		now := end.Add(-time.Second)
-		gate := quota.NewGate(log, quota.WithMonths(store), quota.WithClock(func() time.Time { return now }))
-		journal, err := meter.OpenJournal(log, store, t.TempDir(), gate.Name(), prometheus.NewRegistry())
+		limiter := quota.NewLimiter(log, quota.WithMonths(store), quota.WithClock(func() time.Time { return now }))
+		journal, err := meter.OpenJournal(log, store, t.TempDir(), limiter.Name(), prometheus.NewRegistry())
 		noError(t, err)
 		push := func(plan *plans.Cluster, messages int, takes time.Duration) {
-			noError(t, gate.EnsureSeeded(ctx, plan))
-			admission, _, refusal := gate.Admit(plan, &quota.Ask{Cost: wire.CostMessages, Messages: messages}, now)
+			noError(t, limiter.EnsureSeeded(ctx, plan))
+			admission, _, refusal := limiter.Admit(plan, &quota.Ask{Cost: wire.CostMessages, Messages: messages}, now)
 			if now = now.Add(takes); refusal != nil {
 				t.Fatal(refusal)
 			}
-			journal.Add(new(gate.SettleUsage(admission, quota.Outcome{Stored: true}, now)))
+			journal.Add(new(limiter.SettleUsage(admission, quota.Outcome{Stored: true}, now)))
 			noError(t, journal.Flush(ctx))
-			noError(t, gate.SaveMonths(ctx))
+			noError(t, limiter.SaveMonths(ctx))
 		}
 		push(free, 1, 0)
 		push(&limited, 10, 2*time.Second) // admitted in one month and stored in the next

@@ -58,7 +58,7 @@ func TestPredictionMatchesEnforcement(t *testing.T) {
 		for pattern, gap := range patterns {
 			t.Run(name+"/"+pattern, func(t *testing.T) {
 				w, r, now := shared.newCluster(t), rand.New(rand.NewPCG(1, 2)), start
-				gate, cluster, refused := quota.NewGate(slog.New(slog.DiscardHandler)), w.cluster(c.limits), 0.0
+				limiter, cluster, refused := quota.NewLimiter(slog.New(slog.DiscardHandler)), w.cluster(c.limits), 0.0
 				for i := range 7500 {
 					now = now.Add(time.Duration(gap(r, i) * float64(time.Second)))
 					ask, gateway := c.mix[r.IntN(len(c.mix))], w.gateways[r.IntN(3)]
@@ -70,10 +70,10 @@ func TestPredictionMatchesEnforcement(t *testing.T) {
 						outcome.Delivered = delivered
 						gateway.Delivered(delivered, now)
 					}
-					if admission, _, err := gate.Admit(cluster, &ask, now); err != nil {
+					if admission, _, err := limiter.Admit(cluster, &ask, now); err != nil {
 						refused++
 					} else {
-						gate.Settle(admission, outcome, now)
+						limiter.Settle(admission, outcome, now)
 					}
 				}
 				predicted := float64(w.preview(nil, c.limits, now).Refused)

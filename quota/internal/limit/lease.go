@@ -25,7 +25,7 @@ const (
 // Lease holds the tokens taken in advance from one bucket in Redis.
 type Lease struct {
 	Left    int64 // millionths of a token
-	Expires int64 // on the gate's clock
+	Expires int64 // on the limiter's clock
 	Spent   int64 // in the demand window
 	Demand  int64 // millionths per second, of the last window
 }

@@ -39,7 +39,7 @@ type Storage struct {
 	Mirrored     bool
 	Others       int64
 	Unreported   int64 // stored, but not yet reported to Redis
-	UnreportedAt int64 // time of the last such store, on the gate's clock
+	UnreportedAt int64 // time of the last such store, on the limiter's clock
 	Least        int64 // lower bound to report to Redis after an outage; 0: none
 	PendingBlock bool  // a block to report to Redis after an outage
 }

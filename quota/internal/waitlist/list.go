@@ -4,7 +4,7 @@
 //
 // A request first finds its Position with List.Locate, and must leave List.Reserved tokens in each bucket. If it is
 // refused, List.ScheduleRetry stores its ticket and returns its Retry-After. If it is admitted, List.Release frees the
-// ticket. Times are nanoseconds on the gate's clock, and amounts are millionths of a token.
+// ticket. Times are nanoseconds on the limiter's clock, and amounts are millionths of a token.
 package waitlist
 
 import (

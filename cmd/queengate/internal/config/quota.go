@@ -65,7 +65,7 @@ func (c *Config) FleetOptions() (*quota.FleetOptions, error) {
 	if err != nil {
 		return nil, err
 	}
-	redis.SetLogger(discardLog{}) // the gate logs Redis failures; the client would write to standard error
+	redis.SetLogger(discardLog{}) // the limiter logs Redis failures; the client would write to standard error
 	o.Leases, o.Budget, o.Size = c.Quota.Mode != ModeExact, c.Quota.Budget, c.Quota.Fleet
 	return o, nil
 }
