@@ -31,7 +31,7 @@ type brokerCall struct {
 }
 
 // callBroker sends anything but a long poll to a broker, and responds.
-func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
+func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, quotaReq *quota.Request) {
 	ex := &c.ex
 	if ex.route.AuditAction() != "" && g.recorder.audit != nil {
 		defer g.recorder.recordAudit(&ctx.Response, ex, body)
@@ -55,9 +55,9 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 	switch {
 	case ex.enterSlot(g.cfg.SlotWait, call.fetch.canceled):
 		defer ex.leaveSlot()
-		call.tryBrokers(ctx, ask)
+		call.tryBrokers(ctx, quotaReq)
 	case call.fetch.err() != nil:
-		g.endInterruptedFetch(ctx, c, call.fetch.err(), body, ask)
+		g.endInterruptedFetch(ctx, c, call.fetch.err(), body, quotaReq)
 	default:
 		g.refund(ex)
 		g.refuse(ctx, c, errFull())
@@ -65,7 +65,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 }
 
 // tryBrokers sends the request until a broker responds or decideRetry forbids another attempt, and then responds.
-func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, ask *quota.Ask) {
+func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, quotaReq *quota.Request) {
 	g, c, ex := call.gateway, call.conn, &call.conn.ex
 	key, reason := ex.brokerKey(), repeatUnsent
 	for b := call.nextBroker(key); b != nil; b = call.nextBroker(key) {
@@ -86,10 +86,10 @@ func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, ask *quota.Ask) {
 			reason = repeatUnsent
 			continue
 		case err == nil:
-			g.conclude(ctx, c, a, ask)
+			g.conclude(ctx, c, a, quotaReq)
 			return
 		case call.fetch.err() != nil:
-			g.endInterruptedFetch(ctx, c, call.fetch.err(), call.body, ask)
+			g.endInterruptedFetch(ctx, c, call.fetch.err(), call.body, quotaReq)
 			return
 		}
 
@@ -105,7 +105,7 @@ func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, ask *quota.Ask) {
 			call.fail(ctx, noResponseError(err))
 			return
 		case failUnknown:
-			g.refuseLost(ctx, c, err, ask)
+			g.refuseLost(ctx, c, err, quotaReq)
 			return
 		}
 	}

@@ -14,15 +14,15 @@ import (
 
 // forwardWaitingFetch forwards a fetch that asked to wait. If admission gave it no parked slot, the broker gets the same
 // entries without the wait.
-func (g *Gateway) forwardWaitingFetch(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
-	if ask.Wait {
+func (g *Gateway) forwardWaitingFetch(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, quotaReq *quota.Request) {
+	if quotaReq.Wait {
 		demand := c.ex.load.Demand
 		demand.Park(time.Now())
 		defer func() { demand.Unpark(time.Now()) }()
 	} else {
 		body = c.ex.withoutWait(body)
 	}
-	g.callBroker(ctx, c, body, ask)
+	g.callBroker(ctx, c, body, quotaReq)
 }
 
 // parkedFetch is a request that waits at its broker: a fetch, or a Kafka JoinGroup or SyncGroup. It is canceled when its
@@ -85,7 +85,7 @@ func fetchWithoutWait(body []byte) []byte {
 }
 
 // endInterruptedFetch responds to a waiting fetch that was canceled. After a drain it repeats the fetch without the wait.
-func (g *Gateway) endInterruptedFetch(ctx *fasthttp.RequestCtx, c *clientConn, cause error, body []byte, ask *quota.Ask) {
+func (g *Gateway) endInterruptedFetch(ctx *fasthttp.RequestCtx, c *clientConn, cause error, body []byte, quotaReq *quota.Request) {
 	if cause != longpoll.ErrDraining {
 		g.endCanceled(ctx, c, cause)
 		return
@@ -95,5 +95,5 @@ func (g *Gateway) endInterruptedFetch(ctx *fasthttp.RequestCtx, c *clientConn, c
 		return
 	}
 	c.ex.leaveSlot()
-	g.callBroker(ctx, c, c.ex.dropWait(body), ask)
+	g.callBroker(ctx, c, c.ex.dropWait(body), quotaReq)
 }

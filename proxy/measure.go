@@ -9,24 +9,24 @@ import (
 
 // This file holds the scanners that scanners.go lists.
 
-func measurePush(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measurePush(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	m := pushCounters.Get().(*pushCounter)
-	m.ex, m.ask = ex, ask
+	m.ex, m.quotaReq = ex, quotaReq
 	err := ex.parser.ScanPush(body, m.each)
-	ask = m.ask
-	ask.Pairs = m.pairs.list
+	quotaReq = m.quotaReq
+	quotaReq.Pairs = m.pairs.list
 	*m = pushCounter{each: m.each}
 	pushCounters.Put(m)
-	return ask, err
+	return quotaReq, err
 }
 
 // pushCounter counts the messages of a push during its scan. Counters are pooled, because a closure per request would be a
 // large part of the cost of a small push.
 type pushCounter struct {
-	ex    *exchange
-	ask   quota.Ask
-	pairs pairSet
-	each  func(int, wire.PushItem) error // take, bound once
+	ex       *exchange
+	quotaReq quota.Request
+	pairs    pairSet
+	each     func(int, wire.PushItem) error // take, bound once
 }
 
 var pushCounters = sync.Pool{New: func() any {
@@ -40,17 +40,17 @@ func (m *pushCounter) take(i int, item wire.PushItem) error {
 		m.ex.routeByQueue(item.Queue)
 	}
 	m.ex.dedupUntil = m.ex.dedupUntil || item.DedupUntil != ""
-	count(&m.ask, &m.pairs, i, &item)
+	count(&m.quotaReq, &m.pairs, i, &item)
 	return nil
 }
 
 // count adds a pushed message to ask.
-func count(ask *quota.Ask, pairs *pairSet, i int, item *wire.PushItem) {
+func count(quotaReq *quota.Request, pairs *pairSet, i int, item *wire.PushItem) {
 	n := int64(item.Size())
-	ask.Messages++
-	ask.PayloadBytes += int64(item.StoredSize())
-	if n > ask.LargestItem {
-		ask.LargestItem, ask.LargestIndex = n, i
+	quotaReq.Messages++
+	quotaReq.PayloadBytes += int64(item.StoredSize())
+	if n > quotaReq.LargestItem {
+		quotaReq.LargestItem, quotaReq.LargestIndex = n, i
 	}
 	pairs.add(quota.Pair{Queue: item.Queue, Partition: item.Partition})
 }
@@ -89,157 +89,157 @@ func (s *pairSet) add(p quota.Pair) {
 }
 
 // measureTransaction charges pushes as a push. A transaction that only acknowledges is charged as an ack.
-func measureTransaction(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureTransaction(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	tx, err := ex.parser.ScanTransaction(body)
 	if err != nil {
-		return ask, err
+		return quotaReq, err
 	}
 	ex.acks = len(tx.Acks) > 0
 	routeTransaction(ex, &tx)
 	switch {
 	case len(tx.Pushes) > 0:
-		ask.Cost = wire.CostMessages
+		quotaReq.Cost = wire.CostMessages
 	case ex.acks:
-		ask.Cost = wire.CostSettle
+		quotaReq.Cost = wire.CostSettle
 	default:
-		ask.Cost = wire.CostRequest
+		quotaReq.Cost = wire.CostRequest
 	}
-	countKV(ex, &ask, tx.KV)
+	countKV(ex, &quotaReq, tx.KV)
 	var pairs pairSet
 	for i := range tx.Pushes {
-		count(&ask, &pairs, i, &tx.Pushes[i].PushItem)
+		count(&quotaReq, &pairs, i, &tx.Pushes[i].PushItem)
 	}
-	countTimers(ex, &ask, &pairs, tx.Timers)
-	ask.Pairs = pairs.list
-	return ask, nil
+	countTimers(ex, &quotaReq, &pairs, tx.Timers)
+	quotaReq.Pairs = pairs.list
+	return quotaReq, nil
 }
 
-func measureAck(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureAck(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	r, err := ex.parser.ScanAck(body, ex.route.Op == wire.OpAckBatch)
 	if err == nil && len(r.Items) > 0 {
 		ex.routeByAck(&r.Items[0])
 	}
-	return ask, err
+	return quotaReq, err
 }
 
 // measureFetch charges the messages that a fetch reads like those that a pop delivers.
-func measureFetch(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureFetch(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	r, err := ex.parser.ScanFetch(body)
 	if err != nil {
-		return ask, err
+		return quotaReq, err
 	}
 	if len(r.Entries) > 0 {
 		ex.routeByQueue(r.Entries[0].Queue)
 	}
 	if r.Waits() {
-		ex.hold, ask.Wait, ask.Deadline = r.MaxWait, true, ex.start.Add(r.MaxWait)
+		ex.hold, quotaReq.Wait, quotaReq.Deadline = r.MaxWait, true, ex.start.Add(r.MaxWait)
 		ex.withoutWait = fetchWithoutWait
 	}
-	ask.Cost = wire.CostDelivery
-	return ask, nil
+	quotaReq.Cost = wire.CostDelivery
+	return quotaReq, nil
 }
 
-func measurePartitionsChanged(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measurePartitionsChanged(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	entries, err := ex.parser.ScanChanged(body)
 	if err == nil && len(entries) > 0 {
 		ex.routeByQueue(entries[0].Queue)
 	}
-	return ask, err
+	return quotaReq, err
 }
 
-func measureConfigure(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureConfigure(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	r, err := ex.parser.ScanConfigure(body)
 	if err != nil {
-		return ask, err
+		return quotaReq, err
 	}
 	ex.routeByQueue(r.Queue)
-	ask.Pairs, ask.Retention = []quota.Pair{{Queue: r.Queue}}, r.Retention()
-	return ask, nil
+	quotaReq.Pairs, quotaReq.Retention = []quota.Pair{{Queue: r.Queue}}, r.Retention()
+	return quotaReq, nil
 }
 
-func measureReplay(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureReplay(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	to, err := ex.parser.ScanReplay(body)
-	return countReplay(ask, to), err
+	return countReplay(quotaReq, to), err
 }
 
-func measureRedrive(_ *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureRedrive(_ *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	r, err := wire.ScanRedrive(body)
 	if err != nil || r.DryRun {
-		ask.Cost = wire.CostRequest
-		return ask, err
+		quotaReq.Cost = wire.CostRequest
+		return quotaReq, err
 	}
-	return countReplay(ask, r.Destination), nil
+	return countReplay(quotaReq, r.Destination), nil
 }
 
 // countReplay charges one message, and its destination, which may have to be created. Only the brokers know its size;
 // they report it with the next storage measurement.
-func countReplay(ask quota.Ask, to wire.Destination) quota.Ask {
-	ask.Messages = 1
+func countReplay(quotaReq quota.Request, to wire.Destination) quota.Request {
+	quotaReq.Messages = 1
 	if to != (wire.Destination{}) {
-		ask.Pairs = []quota.Pair{{Queue: to.Queue, Partition: to.Partition}}
+		quotaReq.Pairs = []quota.Pair{{Queue: to.Queue, Partition: to.Partition}}
 	}
-	return ask
+	return quotaReq
 }
 
-func measureTimers(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureTimers(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	ops, err := ex.parser.ScanTimers(body)
 	if len(ops) == 0 {
-		return ask, err
+		return quotaReq, err
 	}
 	ex.routeByQueue(ops[0].Queue)
 	var pairs pairSet
-	countTimers(ex, &ask, &pairs, ops)
-	ask.Pairs = pairs.list
-	return ask, nil
+	countTimers(ex, &quotaReq, &pairs, ops)
+	quotaReq.Pairs = pairs.list
+	return quotaReq, nil
 }
 
 // countTimers charges every schedule as a pushed message, because firing does not pass a gateway. Cancels are free.
-func countTimers(ex *exchange, ask *quota.Ask, pairs *pairSet, ops []wire.TimerOp) {
+func countTimers(ex *exchange, quotaReq *quota.Request, pairs *pairSet, ops []wire.TimerOp) {
 	for i := range ops {
 		if !ops[i].Cancel {
 			ex.require(wire.FeatureTimers, wire.FlowPush, wire.ClassProduce)
-			ask.Cost = wire.CostMessages
+			quotaReq.Cost = wire.CostMessages
 			ex.timerDelay = max(ex.timerDelay, ops[i].Delay)
-			count(ask, pairs, i, &ops[i].PushItem)
+			count(quotaReq, pairs, i, &ops[i].PushItem)
 		}
 	}
 }
 
 // measureTrace charges a trace event as storage, but not as a message.
-func measureTrace(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureTrace(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	t, err := ex.parser.ScanTrace(body)
-	ask.Cost, ask.Trace, ask.PayloadBytes = wire.CostMessages, true, int64(t.StoredSize())
-	return ask, err
+	quotaReq.Cost, quotaReq.Trace, quotaReq.PayloadBytes = wire.CostMessages, true, int64(t.StoredSize())
+	return quotaReq, err
 }
 
-func measureKV(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureKV(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	ops, err := ex.parser.ScanKV(ex.route.Op, ex.params, body)
-	countKV(ex, &ask, ops)
-	return ask, err
+	countKV(ex, &quotaReq, ops)
+	return quotaReq, err
 }
 
 // countKV charges each operation to the read or the write rate, and notes the role that it needs.
-func countKV(ex *exchange, ask *quota.Ask, ops []wire.KVOp) {
+func countKV(ex *exchange, quotaReq *quota.Request, ops []wire.KVOp) {
 	for i := range ops {
 		switch flow := ops[i].Kind.Flow(); flow {
 		case wire.FlowWrite:
-			ask.KVWrites++
+			quotaReq.KVWrites++
 			ex.require(wire.FeatureKV, flow, wire.ClassProduce)
 		case wire.FlowRemove:
-			ask.KVWrites++
+			quotaReq.KVWrites++
 			ex.require(wire.FeatureKV, flow, wire.ClassProduceOrAdmin)
 		default:
-			ask.KVReads++
+			quotaReq.KVReads++
 		}
 	}
 }
 
 // measureCycle charges sink messages as a push, state as storage and state operations as KV writes. A cycle that stores
 // nothing is otherwise charged as an ack.
-func measureCycle(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureCycle(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	c, err := ex.parser.ScanCycle(body)
 	if err != nil {
-		return ask, err
+		return quotaReq, err
 	}
 	source := wire.AckItem{PartitionID: c.PartitionID.String()}
 	if ex.acks = c.Ack != nil; ex.acks {
@@ -248,22 +248,22 @@ func measureCycle(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	ex.routeByAck(&source)
 	var pairs pairSet
 	for i := range c.Pushes {
-		count(&ask, &pairs, i, &c.Pushes[i].PushItem)
+		count(&quotaReq, &pairs, i, &c.Pushes[i].PushItem)
 	}
-	if ask.Pairs = pairs.list; len(c.Pushes) > 0 {
+	if quotaReq.Pairs = pairs.list; len(c.Pushes) > 0 {
 		ex.require(wire.FeatureStreams, wire.FlowMixed, wire.ClassProduce)
 	}
 	for _, op := range c.State {
 		if op.Type == wire.StateUpsert {
-			ask.PayloadBytes += int64(len(op.Key) + len(op.Value))
+			quotaReq.PayloadBytes += int64(len(op.Key) + len(op.Value))
 		}
 	}
 	limits := &ex.cluster.Limits
-	ask.KVWrites = withinBurst(len(c.State), limits.KVWritesPerSecond, limits.KVWritesBurst)
-	if ask.Cost = wire.CostSettle; ask.PayloadBytes > 0 {
-		ask.Cost = wire.CostMessages
+	quotaReq.KVWrites = withinBurst(len(c.State), limits.KVWritesPerSecond, limits.KVWritesBurst)
+	if quotaReq.Cost = wire.CostSettle; quotaReq.PayloadBytes > 0 {
+		quotaReq.Cost = wire.CostMessages
 	}
-	return ask, nil
+	return quotaReq, nil
 }
 
 // withinBurst returns what n operations take from a rate: at most its burst, and nothing from a rate of zero. A cycle
@@ -278,21 +278,21 @@ func withinBurst(n int, rate, burst *float64) int {
 	return int(min(float64(n), *burst))
 }
 
-func measureClaim(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureClaim(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	c, err := ex.parser.ScanStreamClaim(body)
 	if len(c.PartitionIDs) > 0 {
 		ex.routeByAck(&wire.AckItem{PartitionID: c.PartitionIDs[0].String()})
 	}
-	return ask, err
+	return quotaReq, err
 }
 
-func measureEphemeralPush(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+func measureEphemeralPush(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	push, err := ex.parser.ScanEphemeralPush(body)
-	ask.Transient, ask.Messages = true, len(push.Payloads)
+	quotaReq.Transient, quotaReq.Messages = true, len(push.Payloads)
 	for i, payload := range push.Payloads {
-		if n := int64(len(payload)); n > ask.LargestItem {
-			ask.LargestItem, ask.LargestIndex = n, i
+		if n := int64(len(payload)); n > quotaReq.LargestItem {
+			quotaReq.LargestItem, quotaReq.LargestIndex = n, i
 		}
 	}
-	return ask, err
+	return quotaReq, err
 }

@@ -36,22 +36,22 @@ func lacksSlot(e *wire.Error) bool {
 }
 
 // admitWithoutSlot admits a long poll that got no slot as a pop that does not wait, or else returns its refusal.
-func (g *Gateway) admitWithoutSlot(ex *exchange, ask *quota.Ask, report quota.Report, refusal *wire.Error,
+func (g *Gateway) admitWithoutSlot(ex *exchange, quotaReq *quota.Request, report quota.Report, refusal *wire.Error,
 ) (*quota.Admission, quota.Report, *wire.Error) {
 	refusal = later(refusal, &report, max(0, refusal.RetryAfter-noSlotRetry))
 	now := time.Now()
 	if !g.emptyPops.due(ex.popKey(), now) {
 		return nil, report, refusal
 	}
-	ex.noSlot, ask.Wait = refusal, false
-	return g.limiter.Admit(ex.cluster, ask, now)
+	ex.noSlot, quotaReq.Wait = refusal, false
+	return g.limiter.Admit(ex.cluster, quotaReq, now)
 }
 
 // forwardWithoutSlot forwards a long poll that admitWithoutSlot has admitted, and responds.
-func (g *Gateway) forwardWithoutSlot(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) {
+func (g *Gateway) forwardWithoutSlot(ctx *fasthttp.RequestCtx, c *clientConn, quotaReq *quota.Request) {
 	ex := &c.ex
 	ex.pop.Wait = false
-	g.callBroker(ctx, c, nil, ask)
+	g.callBroker(ctx, c, nil, quotaReq)
 	ex.pop.Wait = true
 	if ex.admission == nil { // callBroker has responded, which it does not if the pop found nothing or its cell failed
 		g.emptyPops.remove(ex.popKey())

@@ -42,18 +42,18 @@ func beforeBody(l *wire.Limit) bool {
 }
 
 // recordDemand records a request that the plan has admitted, or refused with e.
-func (ex *exchange) recordDemand(ask *quota.Ask, e *wire.Error) {
+func (ex *exchange) recordDemand(quotaReq *quota.Request, e *wire.Error) {
 	if ex.hasScopedToken() {
 		return
 	}
 	t := ex.load.Demand
 	if ex.admission == nil {
 		if e != nil && e.Limit != nil && !beforeBody(e.Limit) {
-			t.Request(ask, e.Limit.Name, ex.start)
+			t.Request(quotaReq, e.Limit.Name, ex.start)
 		}
 		return
 	}
-	t.Request(ask, "", ex.start)
+	t.Request(quotaReq, "", ex.start)
 	needed := make([]wire.Feature, 0, 4)
 	if f := ex.route.Gate(); f != "" {
 		needed = append(needed, f)
@@ -75,7 +75,7 @@ func (rec *recorder) recordGatewayRefusal(ex *exchange, e *wire.Error) {
 		return
 	}
 	if l := e.Limit; l != nil && beforeBody(l) {
-		ex.load.Demand.Request(&quota.Ask{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
+		ex.load.Demand.Request(&quota.Request{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
 	}
 	if e.Limit != nil && e.Limit.Name == plans.LimitParked { // it may have been admitted first, to look for ready messages
 		ex.load.Demand.RefusedPoll(time.Now())

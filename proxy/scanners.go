@@ -9,8 +9,8 @@ import (
 )
 
 // A scanner validates a request body and returns ask with the body's cost added. It may also record in the exchange what
-// the body says about routing and permissions. The Ask is passed by value so that it stays on the stack.
-type scanner func(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error)
+// the body says about routing and permissions. The quota.Request is passed by value so that it stays on the stack.
+type scanner func(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error)
 
 // scanners says how each route's body is measured. The body of a route without a row is read and discarded, so every
 // route with a request schema needs one.
@@ -64,44 +64,46 @@ var scanners = [math.MaxUint8 + 1]scanner{
 func usesBody(op wire.Op) bool { return scanners[op] != nil }
 
 // measure returns what a request costs. It scans the body once; a body that cannot be parsed is refused, not forwarded.
-func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
-	ask := quota.Ask{Cost: ex.route.Cost, Key: ex.principal.Key}
+func measure(ex *exchange, body []byte) (quota.Request, *wire.Error) {
+	quotaReq := quota.Request{Cost: ex.route.Cost, Key: ex.principal.Key}
 	if err := ex.route.CheckFilters(ex.query, body); err != nil {
-		return ask, wire.AsError(err)
+		return quotaReq, wire.AsError(err)
 	}
 	ex.routeByURL()
 	if scan := scanners[ex.route.Op]; scan != nil {
-		ask, err := scan(ex, ask, body)
+		quotaReq, err := scan(ex, quotaReq, body)
 		if err == nil && ex.principal.Restricted() {
-			return ask, ex.checkBodyNames(ask.Pairs, body)
+			return quotaReq, ex.checkBodyNames(quotaReq.Pairs, body)
 		}
-		return ask, wire.AsError(err)
+		return quotaReq, wire.AsError(err)
 	}
-	ask.Transient = ex.route.Op == wire.OpEphemeralPop
+	quotaReq.Transient = ex.route.Op == wire.OpEphemeralPop
 	if ex.waits() {
-		ask.Wait, ask.Deadline = true, ex.start.Add(ex.pop.Timeout)
+		quotaReq.Wait, quotaReq.Deadline = true, ex.start.Add(ex.pop.Timeout)
 	}
-	return ask, nil
+	return quotaReq, nil
 }
 
 // validate returns the scanner of a body that costs nothing beyond its request.
 func validate[T any](scan func([]byte) (T, error)) scanner {
-	return func(_ *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+	return func(_ *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 		_, err := scan(body)
-		return ask, err
+		return quotaReq, err
 	}
 }
 
 // validateAndWarn is validate for a body whose unknown keys are ignored.
 func validateAndWarn[T any](scan func(*wire.Parser, []byte) (T, error)) scanner {
-	return func(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+	return func(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 		_, err := scan(&ex.parser, body)
-		return ask, err
+		return quotaReq, err
 	}
 }
 
 // passThrough is the scanner of a body that costs nothing and that the broker alone validates.
-func passThrough(_ *exchange, ask quota.Ask, _ []byte) (quota.Ask, error) { return ask, nil }
+func passThrough(_ *exchange, quotaReq quota.Request, _ []byte) (quota.Request, error) {
+	return quotaReq, nil
+}
 
 // requirement is what an operation in a body needs beyond what its route does.
 type requirement struct {

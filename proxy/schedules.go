@@ -144,18 +144,18 @@ func tickBody(t schedule.Tick) []byte {
 // serveTick writes the response to a tick's push into ctx.
 func (g tickPusher) serveTick(ctx *fasthttp.RequestCtx, c *clientConn, body []byte) {
 	defer g.recoverPanic(ctx, c, nil)
-	ask, bodyErr := measure(&c.ex, body)
-	ask.BodyBytes = int64(len(body))
+	quotaReq, bodyErr := measure(&c.ex, body)
+	quotaReq.BodyBytes = int64(len(body))
 	stateErr := quota.AskLife(c.ex.cluster.Status, wire.FlowPush)
 	if e := cmp.Or(stateErr, bodyErr); e != nil {
 		g.refuse(ctx, c, e)
 		return
 	}
-	if e := g.admit(ctx, c, &ask, body, 0); e != nil {
+	if e := g.admit(ctx, c, &quotaReq, body, 0); e != nil {
 		g.refuse(ctx, c, e)
 		return
 	}
-	g.forward(ctx, c, body, &ask)
+	g.forward(ctx, c, body, &quotaReq)
 }
 
 // pushError returns why the response to a push of one message does not confirm it, or nil.

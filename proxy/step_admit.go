@@ -48,24 +48,24 @@ var (
 )
 
 // admit charges a request to its plan and sets ex.admission. It waits up to maxDelay for a rate limit.
-func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte, maxDelay time.Duration) *wire.Error {
+func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, quotaReq *quota.Request, body []byte, maxDelay time.Duration) *wire.Error {
 	ex := &c.ex
-	ask.Fingerprint = fingerprint(ctx, ex, body)
+	quotaReq.Fingerprint = fingerprint(ctx, ex, body)
 	mayDelay := maxDelay > 0 && (len(body) == 0 || g.budget.MayDelay(ex.load))
 	if mayDelay {
-		ask.DelayUntil = ex.start.Add(maxDelay)
-		if ask.Wait {
-			ask.DelayUntil = earliest(ask.DelayUntil, ask.Deadline)
+		quotaReq.DelayUntil = ex.start.Add(maxDelay)
+		if quotaReq.Wait {
+			quotaReq.DelayUntil = earliest(quotaReq.DelayUntil, quotaReq.Deadline)
 		}
 	}
 
 	var e *wire.Error
 	var interrupted error
-	ex.admission, ex.report, e = g.tryAdmit(ex, ask)
+	ex.admission, ex.report, e = g.tryAdmit(ex, quotaReq)
 	if ex.report.Delay != nil {
-		e, interrupted = g.delay(c, ask)
+		e, interrupted = g.delay(c, quotaReq)
 	}
-	ex.recordDemand(ask, e)
+	ex.recordDemand(quotaReq, e)
 
 	switch {
 	case interrupted == longpoll.ErrClientGone:
@@ -81,35 +81,35 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 // tryAdmit passes the whole cost to the limiter, without waiting. A request that may create queues or partitions first loads the
 // cluster's counts. A refusal for a count or for storage is retried once with fresh figures, because other gateways delete
 // too and retained bytes are an estimate.
-func (g *Gateway) tryAdmit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.Report, *wire.Error) {
+func (g *Gateway) tryAdmit(ex *exchange, quotaReq *quota.Request) (*quota.Admission, quota.Report, *wire.Error) {
 	scopedRead := ex.hasScopedToken() && ex.onlyReads()
 	if ex.dashboardRead() || scopedRead { // checkRequestRate has charged their own budgets
 		return nil, quota.Report{}, nil
 	}
-	ask.SkipRequestRates = ex.hasScopedToken()
+	quotaReq.SkipRequestRates = ex.hasScopedToken()
 	ctx := context.Background() // the limiter sets its own timeouts
 	span := ex.span.Child(spanAdmission, tracing.Internal)
-	mayCreate := len(ask.Pairs) > 0
+	mayCreate := len(quotaReq.Pairs) > 0
 	if mayCreate {
 		if err := g.limiter.EnsureSeeded(ctx, ex.cluster); err != nil {
 			g.log.Debug("cannot load queue and partition counts", "cluster", ex.cluster.Slug, "err", err)
 		}
 	}
 
-	admission, report, e := g.limiter.Admit(ex.cluster, ask, time.Now())
+	admission, report, e := g.limiter.Admit(ex.cluster, quotaReq, time.Now())
 	if ex.hold > 0 && refusedBy(e, plans.LimitParked) { // a fetch without a poll slot does not wait
 		ex.hold = 0
-		ask.Wait = false
-		admission, report, e = g.limiter.Admit(ex.cluster, ask, time.Now())
+		quotaReq.Wait = false
+		admission, report, e = g.limiter.Admit(ex.cluster, quotaReq, time.Now())
 	}
 	if ex.waits() && lacksSlot(e) {
-		admission, report, e = g.admitWithoutSlot(ex, ask, report, e)
+		admission, report, e = g.admitWithoutSlot(ex, quotaReq, report, e)
 	}
 	if mayCreate && recountMayHelp(e) && g.limiter.Recount(ctx, ex.cluster) {
-		admission, report, e = g.limiter.Admit(ex.cluster, ask, time.Now())
+		admission, report, e = g.limiter.Admit(ex.cluster, quotaReq, time.Now())
 	}
 	if remeasureMayHelp(e) && g.limiter.Remeasure(ctx, ex.cluster) {
-		admission, report, e = g.limiter.Admit(ex.cluster, ask, time.Now())
+		admission, report, e = g.limiter.Admit(ex.cluster, quotaReq, time.Now())
 	}
 	endAdmission(span, &report, e)
 	return admission, report, e
@@ -133,11 +133,11 @@ func remeasureMayHelp(e *wire.Error) bool {
 
 // delay holds a request until it is admitted, refused or interrupted. Like a parked poll, it is interrupted when its client
 // hangs up, its credential or cluster stops being valid, or the gateway drains.
-func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, interrupted error) {
+func (g *Gateway) delay(c *clientConn, quotaReq *quota.Request) (refusal *wire.Error, interrupted error) {
 	ex := &c.ex
-	ask.Delay = ex.report.Delay
-	defer func() { g.limiter.EndDelay(ask.Delay, time.Now()) }()
-	parked := g.park(c, ask.DelayUntil)
+	quotaReq.Delay = ex.report.Delay
+	defer func() { g.limiter.EndDelay(quotaReq.Delay, time.Now()) }()
+	parked := g.park(c, quotaReq.DelayUntil)
 	defer g.parked.Remove(parked)
 	if !ex.unacked {
 		stopWatching := c.WatchHangUp(func() { parked.Cancel(longpoll.ErrClientGone) })
@@ -145,8 +145,8 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 	}
 	for ex.report.Delay != nil {
 		select {
-		case <-ask.Delay.Turn:
-		case <-time.After(ask.Delay.Sleep):
+		case <-quotaReq.Delay.Turn:
+		case <-time.After(quotaReq.Delay.Sleep):
 		case <-parked.Done():
 		}
 		if err := parked.Err(); err != nil {
@@ -156,7 +156,7 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 		if current := g.cache.Snapshot().ClusterByID(ex.cluster.ID); current != nil {
 			ex.cluster = current // its plan may have changed
 		}
-		ex.admission, ex.report, refusal = g.tryAdmit(ex, ask)
+		ex.admission, ex.report, refusal = g.tryAdmit(ex, quotaReq)
 	}
 	return refusal, nil
 }
@@ -196,8 +196,8 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 		}
 	}
 	if joinsWaitlist {
-		ask := quota.Ask{Cost: costBeforeBody(ex.route), Key: ex.principal.Key, Fingerprint: fingerprint(ctx, ex, body)}
-		g.limiter.HeadRefused(ex.cluster, &ask, &ex.report, e, time.Now())
+		quotaReq := quota.Request{Cost: costBeforeBody(ex.route), Key: ex.principal.Key, Fingerprint: fingerprint(ctx, ex, body)}
+		g.limiter.HeadRefused(ex.cluster, &quotaReq, &ex.report, e, time.Now())
 	}
 	return e
 }

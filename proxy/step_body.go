@@ -33,9 +33,9 @@ const (
 
 // payload is a request's body and its cost.
 type payload struct {
-	buffer *capacity.Buffer
-	body   []byte // in buffer; nil unless the route uses it
-	ask    quota.Ask
+	buffer   *capacity.Buffer
+	body     []byte // in buffer; nil unless the route uses it
+	quotaReq quota.Request
 }
 
 // release returns the body to the memory budget. It may be called again.
@@ -47,7 +47,7 @@ func (p *payload) release() {
 // readPayload reads and scans the body into p. The caller releases p, also after an error.
 func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payload) (e *wire.Error) {
 	ex := &c.ex
-	p.buffer, p.ask, e = g.bodies.readAndMeasure(ctx, c)
+	p.buffer, p.quotaReq, e = g.bodies.readAndMeasure(ctx, c)
 	if ex.route.GatewayOnly() {
 		p.buffer.Own() // the gateway's own handlers may keep references to it
 	}
@@ -57,7 +57,7 @@ func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payloa
 	}
 	if p.buffer != nil && usesBody(ex.route.Op) {
 		p.body = p.buffer.Bytes
-		p.ask.BodyBytes = int64(len(p.body))
+		p.quotaReq.BodyBytes = int64(len(p.body))
 	}
 	return nil
 }
@@ -144,34 +144,34 @@ var errBodyBudget = overloaded("the gateway's memory for request bodies is used 
 const largeBody = 256 << 10
 
 // readAndMeasure reads, inflates and scans the body. The caller releases it, also after an error.
-func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body *capacity.Buffer, ask quota.Ask, e *wire.Error) {
+func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body *capacity.Buffer, quotaReq quota.Request, e *wire.Error) {
 	ex := &c.ex
 	r.turns.Seen(ex.cluster.ID, ex.start)
 	body, e = r.readBody(ctx, c)
 	if e != nil {
-		return nil, ask, e
+		return nil, quotaReq, e
 	}
 	if body == nil {
-		ask, e = measure(ex, nil)
-		return nil, ask, e
+		quotaReq, e = measure(ex, nil)
+		return nil, quotaReq, e
 	}
 	if ex.headers.Gzip || len(body.Bytes) >= largeBody {
 		turn := r.turns.Begin(ex.cluster.ID, ex.route.Name(), r.cfg.SlotWait, nil)
 		if turn == nil {
 			e = overloaded("too many of the cluster's large or compressed bodies are waiting; send fewer at once")
 			e.Outcome = wire.OutcomeNone
-			return body, ask, e
+			return body, quotaReq, e
 		}
 		defer endBodyTurn(turn, len(body.Bytes), time.Now())
 	}
 	if ex.headers.Gzip {
 		body, e = r.inflate(ex, body)
 		if e != nil {
-			return nil, ask, e
+			return nil, quotaReq, e
 		}
 	}
-	ask, e = measure(ex, body.Bytes)
-	return body, ask, e
+	quotaReq, e = measure(ex, body.Bytes)
+	return body, quotaReq, e
 }
 
 // bodyPasses is the total cost of a body, as a multiple of its scan: the gateway also reads and forwards it, and the broker

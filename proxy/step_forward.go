@@ -31,7 +31,7 @@ func (g *Gateway) forwardWithNext(ctx *fasthttp.RequestCtx, c *clientConn, p *pa
 	ex.limitLeases()
 	next := g.admitNext(ex)
 	defer g.refundNext(next)
-	g.forward(ctx, c, p.body, &p.ask)
+	g.forward(ctx, c, p.body, &p.quotaReq)
 	if ex.result != nil {
 		p.release() // the poll must not hold the body's memory while it waits
 		g.pollNext(ctx, c, next)
@@ -39,22 +39,22 @@ func (g *Gateway) forwardWithNext(ctx *fasthttp.RequestCtx, c *clientConn, p *pa
 }
 
 // forward sends an admitted request to a broker of its cell, and responds.
-func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
+func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, quotaReq *quota.Request) {
 	ex := &c.ex
-	defer g.settleUnknown(ex, ask.PayloadBytes) // after a panic, the request may have taken effect
+	defer g.settleUnknown(ex, quotaReq.PayloadBytes) // after a panic, the request may have taken effect
 	switch {
 	case ex.noSlot != nil:
-		g.forwardWithoutSlot(ctx, c, ask)
+		g.forwardWithoutSlot(ctx, c, quotaReq)
 	case ex.waits():
-		g.poll(ctx, c, ask)
+		g.poll(ctx, c, quotaReq)
 	case ex.route.GatewayOnly():
 		g.serveSchedules(ctx, c, body)
 	case ex.withoutWait != nil:
-		g.forwardWaitingFetch(ctx, c, body, ask)
-	case g.recorder.journal != nil && startsOrCancelsRedrive(ex.route.Op, ask.Cost):
-		g.forwardRedrive(ctx, c, body, ask)
+		g.forwardWaitingFetch(ctx, c, body, quotaReq)
+	case g.recorder.journal != nil && startsOrCancelsRedrive(ex.route.Op, quotaReq.Cost):
+		g.forwardRedrive(ctx, c, body, quotaReq)
 	default:
-		g.callBroker(ctx, c, body, ask)
+		g.callBroker(ctx, c, body, quotaReq)
 	}
 }
 
@@ -184,7 +184,7 @@ func (g *Gateway) endCanceled(ctx *fasthttp.RequestCtx, c *clientConn, cause err
 }
 
 // refuseLost responds to a request that was sent but got no response, so its outcome is unknown.
-func (g *Gateway) refuseLost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *quota.Ask) {
+func (g *Gateway) refuseLost(ctx *fasthttp.RequestCtx, c *clientConn, err error, quotaReq *quota.Request) {
 	ex := &c.ex
 	g.metrics.upstreamErrors.WithLabelValues(faultKind(upstream.Sent, err)).Inc()
 	e := noResponseError(err)
@@ -192,7 +192,7 @@ func (g *Gateway) refuseLost(ctx *fasthttp.RequestCtx, c *clientConn, err error,
 		g.degrade(ctx, c, e)
 		return
 	}
-	g.settleUnknown(ex, ask.PayloadBytes)
+	g.settleUnknown(ex, quotaReq.PayloadBytes)
 	e.Outcome = wire.OutcomeUnknown
 	g.refuse(ctx, c, e)
 }
@@ -211,7 +211,7 @@ func faultKind(progress upstream.Progress, err error) string {
 }
 
 // conclude settles the admission by the broker's response, and relays the response.
-func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstream.Response, ask *quota.Ask) {
+func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstream.Response, quotaReq *quota.Request) {
 	ex, status := &c.ex, resp.Status()
 	ex.addBrokerWarnings(resp)
 	switch {
@@ -231,16 +231,16 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstre
 	case status >= 500 && hadNoEffect(resp):
 		g.refund(ex)
 	case status >= 500:
-		g.settleUnknown(ex, ask.PayloadBytes)
+		g.settleUnknown(ex, quotaReq.PayloadBytes)
 	case status >= 300:
 		g.settle(ex, quota.Outcome{})
-		if len(ask.Pairs) > 0 && (status == fasthttp.StatusForbidden || ask.Cost == wire.CostReplay) {
+		if len(quotaReq.Pairs) > 0 && (status == fasthttp.StatusForbidden || quotaReq.Cost == wire.CostReplay) {
 			g.limiter.Resync(ex.cluster) // the broker's counts of queues and partitions differ from this gateway's
 		}
-	case ex.route.Op == wire.OpTransaction, ask.Cost == wire.CostReplay:
-		g.settleStored(ex, resp, ask)
+	case ex.route.Op == wire.OpTransaction, quotaReq.Cost == wire.CostReplay:
+		g.settleStored(ex, resp, quotaReq)
 	default:
-		g.settleSuccess(ex, resp, ask)
+		g.settleSuccess(ex, resp, quotaReq)
 	}
 	if ex.next != nil {
 		if handled := g.concludeNext(ctx, c, resp); handled {
@@ -251,8 +251,8 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstre
 }
 
 // settleSuccess settles a successful request by the counts in its response, and reports deleted names to the limiter.
-func (g *Gateway) settleSuccess(ex *exchange, resp *upstream.Response, ask *quota.Ask) {
-	outcome := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(resp, ask), Delivered: delivered(ex, resp)}
+func (g *Gateway) settleSuccess(ex *exchange, resp *upstream.Response, quotaReq *quota.Request) {
+	outcome := quota.Outcome{Stored: true, StoredBytes: quotaReq.PayloadBytes, Skipped: skipped(resp, quotaReq), Delivered: delivered(ex, resp)}
 	g.settle(ex, outcome)
 	if outcome.Delivered > 0 {
 		ex.load.Demand.Delivered(outcome.Delivered, resp.Received)
@@ -267,16 +267,16 @@ func (g *Gateway) settleSuccess(ex *exchange, resp *upstream.Response, ask *quot
 
 // settleStored settles a successful transaction, replay or redrive by the header in which the broker reports how many
 // messages it stored. One that stored none may still have created queues or partitions.
-func (g *Gateway) settleStored(ex *exchange, resp *upstream.Response, ask *quota.Ask) {
+func (g *Gateway) settleStored(ex *exchange, resp *upstream.Response, quotaReq *quota.Request) {
 	header := &resp.HTTP.Header
 	if ex.redrive != nil {
 		ex.redrive.id, _ = uuid.ParseBytes(header.Peek(wire.HeaderRedrive))
 	}
-	outcome := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(resp, ask)}
+	outcome := quota.Outcome{Stored: true, StoredBytes: quotaReq.PayloadBytes, Skipped: skipped(resp, quotaReq)}
 	stored, err := strconv.Atoi(string(header.Peek(wire.HeaderStored)))
 	if err == nil { // without the header, everything counts as stored
 		outcome.Stored = stored > 0
-		if ask.Cost == wire.CostReplay {
+		if quotaReq.Cost == wire.CostReplay {
 			outcome.Returned = stored
 		}
 	}
@@ -285,18 +285,18 @@ func (g *Gateway) settleStored(ex *exchange, resp *upstream.Response, ask *quota
 		return
 	}
 	g.settle(ex, quota.Outcome{})
-	if len(ask.Pairs) > 0 {
+	if len(quotaReq.Pairs) > 0 {
 		g.limiter.Resync(ex.cluster)
 	}
 }
 
 // skipped returns how many pushed messages the broker did not store: duplicates and failed items.
-func skipped(resp *upstream.Response, ask *quota.Ask) int {
+func skipped(resp *upstream.Response, quotaReq *quota.Request) int {
 	stored, err := fasthttp.ParseUint(resp.HTTP.Header.Peek(wire.HeaderStored))
 	if err != nil {
 		return 0
 	}
-	return max(0, ask.Messages-stored)
+	return max(0, quotaReq.Messages-stored)
 }
 
 // delivered returns the number of first deliveries that a broker reports. Without that header nothing is charged.

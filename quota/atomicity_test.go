@@ -164,7 +164,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 
 		type opened struct {
 			a   *Admission
-			ask *Ask
+			req *Request
 		}
 		var open []opened
 		now := start
@@ -172,10 +172,10 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 			now = now.Add(time.Duration(rapid.Int64Range(0, limit.Second).Draw(t, "dt")))
 			switch rapid.SampledFrom([]string{"ask", "ask", "ask", "ask", "end", "refund at once", "delete", "edit"}).Draw(t, "step") {
 			case "ask", "refund at once":
-				ask := by(rapid.SampledFrom(keys).Draw(t, "key"), drawAsk(t, now))
-				g.lookAt(c, ask.Key, now) // whose account is made when it is first seen
+				req := by(rapid.SampledFrom(keys).Draw(t, "key"), drawRequest(t, now))
+				g.lookAt(c, req.Key, now) // whose account is made when it is first seen
 				before := booksOf(g, c, now)
-				a, report, err := g.Admit(c, ask, now)
+				a, report, err := g.Admit(c, req, now)
 				if err != nil {
 					if diff := diffBooks(before, booksOf(g, c, now)); diff != "" {
 						t.Fatalf("refused with %v, but changed (-before +after):\n%s", err, diff)
@@ -183,10 +183,10 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 					if err.Limit != nil && (report.Name != err.Limit.Name || err.Limit.Name == "") {
 						t.Fatalf("report names %q, error %q", report.Name, err.Limit.Name)
 					}
-					checkCounts(t, ref, c, ask, err)
+					checkCounts(t, ref, c, req, err)
 					continue
 				}
-				checkCounts(t, ref, c, ask, nil)
+				checkCounts(t, ref, c, req, nil)
 				if rapid.Bool().Draw(t, "refund") {
 					g.Refund(a, now)
 					after := booksOf(g, c, now)
@@ -210,8 +210,8 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 					}
 					continue
 				}
-				open = append(open, opened{a, ask})
-				for _, p := range ask.Pairs {
+				open = append(open, opened{a, req})
+				for _, p := range req.Pairs {
 					ref.reserved[p]++
 				}
 			case "end":
@@ -223,7 +223,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 				open = append(open[:i], open[i+1:]...)
 				stored := rapid.Bool().Draw(t, "stored")
 				g.Settle(o.a, Outcome{
-					Stored: stored, StoredBytes: o.ask.PayloadBytes, Delivered: rapid.IntRange(0, 40).Draw(t, "delivered"),
+					Stored: stored, StoredBytes: o.req.PayloadBytes, Delivered: rapid.IntRange(0, 40).Draw(t, "delivered"),
 				}, now)
 				again := booksOf(g, c, now)
 				g.Settle(o.a, Outcome{Stored: true, StoredBytes: 1, Delivered: 1}, now)
@@ -231,7 +231,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 				if diff := diffBooks(again, booksOf(g, c, now)); diff != "" {
 					t.Fatalf("a second end changed (-before +after):\n%s", diff)
 				}
-				for _, p := range o.ask.Pairs {
+				for _, p := range o.req.Pairs {
 					if ref.reserved[p]--; stored {
 						ref.stored[p] = true
 					}
@@ -239,7 +239,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 			case "delete":
 				queue := fmt.Sprint("q", rapid.IntRange(0, 5).Draw(t, "queue"))
 				if slices.ContainsFunc(open, func(o opened) bool {
-					for _, p := range o.ask.Pairs {
+					for _, p := range o.req.Pairs {
 						if p.Queue == queue {
 							return true
 						}
@@ -289,46 +289,46 @@ func (g *Limiter) lookAt(c *plans.Cluster, key *plans.Key, now time.Time) {
 	l.acc.key(key, g.at(now))
 }
 
-func drawAsk(t *rapid.T, now time.Time) *Ask {
-	ask := &Ask{Cost: wire.Cost(rapid.IntRange(0, int(wire.CostConfigure)).Draw(t, "cost"))}
+func drawRequest(t *rapid.T, now time.Time) *Request {
+	req := &Request{Cost: wire.Cost(rapid.IntRange(0, int(wire.CostConfigure)).Draw(t, "cost"))}
 	queue := rapid.Custom(func(t *rapid.T) string { return fmt.Sprint("q", rapid.IntRange(0, 5).Draw(t, "q")) })
-	switch ask.Cost {
+	switch req.Cost {
 	case wire.CostMessages:
-		ask.Messages = rapid.IntRange(0, 12).Draw(t, "messages")
-		ask.PayloadBytes = rapid.Int64Range(0, 120).Draw(t, "bytes")
-		ask.LargestItem = rapid.Int64Range(0, 60).Draw(t, "item")
-		ask.Pairs = rapid.SliceOfNDistinct(rapid.Custom(func(t *rapid.T) Pair {
+		req.Messages = rapid.IntRange(0, 12).Draw(t, "messages")
+		req.PayloadBytes = rapid.Int64Range(0, 120).Draw(t, "bytes")
+		req.LargestItem = rapid.Int64Range(0, 60).Draw(t, "item")
+		req.Pairs = rapid.SliceOfNDistinct(rapid.Custom(func(t *rapid.T) Pair {
 			return Pair{queue.Draw(t, "queue"), rapid.SampledFrom([]string{"Default", "a", "b", "c", "d"}).Draw(t, "p")}
-		}), 0, min(ask.Messages, 6), rapid.ID).Draw(t, "pairs")
+		}), 0, min(req.Messages, 6), rapid.ID).Draw(t, "pairs")
 	case wire.CostReplay:
-		ask.Messages = 1
-		ask.Pairs = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Pair { return Pair{queue.Draw(t, "queue"), "a"} }), 0, 1).Draw(t, "to")
+		req.Messages = 1
+		req.Pairs = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Pair { return Pair{queue.Draw(t, "queue"), "a"} }), 0, 1).Draw(t, "to")
 	case wire.CostConfigure:
-		ask.Pairs = []Pair{{Queue: queue.Draw(t, "queue")}}
-		ask.Retention = rapid.Int64Range(0, 120).Draw(t, "retention")
+		req.Pairs = []Pair{{Queue: queue.Draw(t, "queue")}}
+		req.Retention = rapid.Int64Range(0, 120).Draw(t, "retention")
 	case wire.CostDelivery:
-		ask.Wait = rapid.Bool().Draw(t, "wait")
-		ask.Deadline = now.Add(time.Duration(rapid.Int64Range(0, 60*limit.Second).Draw(t, "deadline")))
+		req.Wait = rapid.Bool().Draw(t, "wait")
+		req.Deadline = now.Add(time.Duration(rapid.Int64Range(0, 60*limit.Second).Draw(t, "deadline")))
 	}
-	return ask
+	return req
 }
 
 // checkCounts compares the verdict on queues and partitions with plain maps. Other limits may refuse before or after.
-func checkCounts(t *rapid.T, ref *reference, c *plans.Cluster, ask *Ask, err *wire.Error) {
-	now, then := ref.queues(), ref.queues(ask.Pairs...)
+func checkCounts(t *rapid.T, ref *reference, c *plans.Cluster, req *Request, err *wire.Error) {
+	now, then := ref.queues(), ref.queues(req.Pairs...)
 	overQueues := len(then) > len(now) && int64(len(then)) > *c.Limits.MaxQueues
 	overPartitions := false
-	if stores[ask.Cost] {
+	if stores[req.Cost] {
 		for q, n := range then {
 			overPartitions = overPartitions || n > now[q] && int64(n) > *c.Limits.MaxPartitionsPerQueue
 		}
 	}
 	switch {
 	case err == nil && (overQueues || overPartitions):
-		t.Fatalf("admitted %v over %v with at most %d queues of %d partitions", ask.Pairs, now, *c.Limits.MaxQueues,
+		t.Fatalf("admitted %v over %v with at most %d queues of %d partitions", req.Pairs, now, *c.Limits.MaxQueues,
 			*c.Limits.MaxPartitionsPerQueue)
 	case err != nil && limitOf(err) == plans.LimitQueues && !overQueues,
 		err != nil && limitOf(err) == plans.LimitPartitions && !overPartitions:
-		t.Fatalf("refused %v over %v: %v", ask.Pairs, now, err)
+		t.Fatalf("refused %v over %v: %v", req.Pairs, now, err)
 	}
 }

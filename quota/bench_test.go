@@ -43,10 +43,10 @@ func BenchmarkAskHead(b *testing.B) {
 
 func BenchmarkAdmitPush(b *testing.B) {
 	g, c := benchLimiter(b)
-	ask := push(1, Pair{"orders", "customer-17"})
+	req := push(1, Pair{"orders", "customer-17"})
 	now := time.Now()
 	for b.Loop() {
-		if _, _, err := g.Admit(c, ask, now); err != nil {
+		if _, _, err := g.Admit(c, req, now); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -54,7 +54,7 @@ func BenchmarkAdmitPush(b *testing.B) {
 
 func BenchmarkPush(b *testing.B) {
 	g, c := benchLimiter(b)
-	ask := push(1, Pair{"orders", "customer-17"})
+	req := push(1, Pair{"orders", "customer-17"})
 	for b.Loop() {
 		now := time.Now()
 		if err := g.EnsureSeeded(b.Context(), c); err != nil {
@@ -63,7 +63,7 @@ func BenchmarkPush(b *testing.B) {
 		if _, err := g.AskHead(c, nil, wire.CostMessages, now); err != nil {
 			b.Fatal(err)
 		}
-		a, _, err := g.Admit(c, ask, now)
+		a, _, err := g.Admit(c, req, now)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -74,9 +74,9 @@ func BenchmarkPush(b *testing.B) {
 func BenchmarkWaitingPop(b *testing.B) {
 	g, c := benchLimiter(b)
 	now := time.Now()
-	ask := waitingPop(now.Add(30 * time.Second))
+	req := waitingPop(now.Add(30 * time.Second))
 	for b.Loop() {
-		a, _, err := g.Admit(c, ask, now)
+		a, _, err := g.Admit(c, req, now)
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -108,11 +108,11 @@ func benchFleet(b *testing.B, leases bool) {
 	runs.Go(func() { _ = g.Run(ctx) })
 	defer runs.Wait()
 	defer stop()
-	ask := push(1, Pair{"orders", "customer-17"})
+	req := push(1, Pair{"orders", "customer-17"})
 	b.SetParallelism(32 / runtime.GOMAXPROCS(0))
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
-			a, _, err := g.Admit(c, ask, time.Now())
+			a, _, err := g.Admit(c, req, time.Now())
 			if err != nil {
 				b.Error(err)
 				return
@@ -127,10 +127,10 @@ func BenchmarkPushLeased(b *testing.B) { benchFleet(b, true) }
 
 // A refusal during a flood, with the waitlist full of retry tickets.
 func BenchmarkRefusedPush(b *testing.B) {
-	g, c, ask := testLimiter(), clusterWith(messageRate(1, 1)), push(1)
+	g, c, req := testLimiter(), clusterWith(messageRate(1, 1)), push(1)
 	b.ReportAllocs()
 	for b.Loop() {
-		ask.Fingerprint++
-		g.Admit(c, ask, start)
+		req.Fingerprint++
+		g.Admit(c, req, start)
 	}
 }

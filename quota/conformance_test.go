@@ -19,7 +19,7 @@ import (
 // ledgerUnderTest is what every ledger must do. The suite below knows nothing else of a ledger.
 type ledgerUnderTest interface {
 	AskHead(*plans.Cluster, *plans.Key, wire.Cost, time.Time) (Report, *wire.Error)
-	Admit(*plans.Cluster, *Ask, time.Time) (*Admission, Report, *wire.Error)
+	Admit(*plans.Cluster, *Request, time.Time) (*Admission, Report, *wire.Error)
 	Settle(*Admission, Outcome, time.Time)
 	Refund(*Admission, time.Time)
 	Measured(*plans.Cluster, Usage)
@@ -99,18 +99,18 @@ func limits(edits ...func(*plans.Limits)) func(*plans.Limits) {
 	}
 }
 
-func push(n int, pairs ...Pair) *Ask {
-	return &Ask{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(3 * n), LargestItem: 5, Pairs: pairs}
+func push(n int, pairs ...Pair) *Request {
+	return &Request{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(3 * n), LargestItem: 5, Pairs: pairs}
 }
 
-func pop() *Ask { return &Ask{Cost: wire.CostDelivery} }
+func pop() *Request { return &Request{Cost: wire.CostDelivery} }
 
-func waitingPop(deadline time.Time) *Ask {
-	return &Ask{Cost: wire.CostDelivery, Wait: true, Deadline: deadline}
+func waitingPop(deadline time.Time) *Request {
+	return &Request{Cost: wire.CostDelivery, Wait: true, Deadline: deadline}
 }
 
-// admit fails the test when the ask is refused.
-func admit(t *testing.T, g ledgerUnderTest, c *plans.Cluster, a *Ask, now time.Time) *Admission {
+// admit fails the test when the request is refused.
+func admit(t *testing.T, g ledgerUnderTest, c *plans.Cluster, a *Request, now time.Time) *Admission {
 	t.Helper()
 	adm, _, err := g.Admit(c, a, now)
 	if err != nil {
@@ -119,8 +119,8 @@ func admit(t *testing.T, g ledgerUnderTest, c *plans.Cluster, a *Ask, now time.T
 	return adm
 }
 
-// refused fails the test unless the ask is refused with the code because of the limit.
-func refused(t *testing.T, g ledgerUnderTest, c *plans.Cluster, a *Ask, now time.Time, code wire.Code, limit string,
+// refused fails the test unless the request is refused with the code because of the limit.
+func refused(t *testing.T, g ledgerUnderTest, c *plans.Cluster, a *Request, now time.Time, code wire.Code, limit string,
 ) *wire.Error {
 	t.Helper()
 	adm, report, err := g.Admit(c, a, now)
@@ -146,16 +146,16 @@ func limitOf(err *wire.Error) string {
 // fault makes one limit refuse the probing ask of its kind. prepare runs under a plan that holds only this fault's
 // limits.
 type fault struct {
-	name    string
-	costs   []wire.Cost
-	limits  func(*plans.Limits)
-	prepare func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, key *plans.Key)
-	cluster func(*plans.Cluster)
-	key     func(*plans.KeyLimits)
-	ask     func(*Ask)
-	code    wire.Code
-	limit   string
-	bucket  string // faults of the same bucket exclude each other
+	name          string
+	costs         []wire.Cost
+	limits        func(*plans.Limits)
+	prepare       func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, key *plans.Key)
+	cluster       func(*plans.Cluster)
+	key           func(*plans.KeyLimits)
+	changeRequest func(*Request)
+	code          wire.Code
+	limit         string
+	bucket        string // faults of the same bucket exclude each other
 }
 
 var (
@@ -172,14 +172,14 @@ var faults = []fault{
 		costs: []wire.Cost{wire.CostMessages, wire.CostDelivery, wire.CostReplay, wire.CostConfigure},
 		key:   keyRequests(1, 1), code: wire.RateLimited, limit: plans.LimitKeyRequests,
 		prepare: func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, key *plans.Key) {
-			g.Settle(admit(t, g, c, by(key, &Ask{Cost: wire.CostRequest}), start), Outcome{}, start)
+			g.Settle(admit(t, g, c, by(key, &Request{Cost: wire.CostRequest}), start), Outcome{}, start)
 		},
 	},
 	{
 		name: "request bucket", costs: []wire.Cost{wire.CostMessages, wire.CostDelivery, wire.CostReplay, wire.CostConfigure},
 		limits: requestRate(1, 1), code: wire.RateLimited, limit: plans.LimitRequests,
 		prepare: func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, _ *plans.Key) {
-			g.Settle(admit(t, g, c, &Ask{Cost: wire.CostRequest}, start), Outcome{}, start)
+			g.Settle(admit(t, g, c, &Request{Cost: wire.CostRequest}, start), Outcome{}, start)
 		},
 	},
 	{
@@ -213,26 +213,26 @@ var faults = []fault{
 	},
 	{
 		name: "queues", costs: []wire.Cost{wire.CostMessages, wire.CostReplay, wire.CostConfigure},
-		limits: func(l *plans.Limits) { l.MaxQueues = new(int64(1)) },
-		ask:    func(a *Ask) { a.Pairs = append(a.Pairs, Pair{"new", ""}) },
-		code:   wire.QuotaExceeded, limit: plans.LimitQueues,
+		limits:        func(l *plans.Limits) { l.MaxQueues = new(int64(1)) },
+		changeRequest: func(a *Request) { a.Pairs = append(a.Pairs, Pair{"new", ""}) },
+		code:          wire.QuotaExceeded, limit: plans.LimitQueues,
 	},
 	{
 		name: "partitions", costs: onStore,
-		limits: func(l *plans.Limits) { l.MaxPartitionsPerQueue = new(int64(1)) },
-		ask:    func(a *Ask) { a.Pairs = append(a.Pairs, Pair{"q0", "p1"}) },
-		code:   wire.QuotaExceeded, limit: plans.LimitPartitions,
+		limits:        func(l *plans.Limits) { l.MaxPartitionsPerQueue = new(int64(1)) },
+		changeRequest: func(a *Request) { a.Pairs = append(a.Pairs, Pair{"q0", "p1"}) },
+		code:          wire.QuotaExceeded, limit: plans.LimitPartitions,
 	},
 	{
 		name: "body", costs: []wire.Cost{wire.CostMessages, wire.CostReplay, wire.CostConfigure},
-		limits: func(l *plans.Limits) { l.MaxBodyBytes = new(int64(10)) },
-		ask:    func(a *Ask) { a.BodyBytes = 11 },
-		code:   wire.PayloadTooLarge, limit: plans.LimitBody,
+		limits:        func(l *plans.Limits) { l.MaxBodyBytes = new(int64(10)) },
+		changeRequest: func(a *Request) { a.BodyBytes = 11 },
+		code:          wire.PayloadTooLarge, limit: plans.LimitBody,
 	},
 	{
 		name: "payload", costs: onPush, limits: func(l *plans.Limits) { l.MaxPayloadBytes = new(int64(10)) },
-		ask:  func(a *Ask) { a.LargestItem, a.LargestIndex = 11, 2 },
-		code: wire.PayloadTooLarge, limit: plans.LimitPayload,
+		changeRequest: func(a *Request) { a.LargestItem, a.LargestIndex = 11, 2 },
+		code:          wire.PayloadTooLarge, limit: plans.LimitPayload,
 	},
 	{
 		name: "batch", costs: onPush, limits: func(l *plans.Limits) { l.MaxBatchItems = new(int64(2)) },
@@ -240,9 +240,9 @@ var faults = []fault{
 	},
 	{
 		name: "retention", costs: onConfigure,
-		limits: func(l *plans.Limits) { l.MaxRetentionSeconds = new(int64(60)) },
-		ask:    func(a *Ask) { a.Retention = 61 },
-		code:   wire.QuotaExceeded, limit: plans.LimitRetention,
+		limits:        func(l *plans.Limits) { l.MaxRetentionSeconds = new(int64(60)) },
+		changeRequest: func(a *Request) { a.Retention = 61 },
+		code:          wire.QuotaExceeded, limit: plans.LimitRetention,
 	},
 	{
 		name: "parked", costs: onPop, limits: func(l *plans.Limits) { l.MaxParkedPops = new(int64(1)) },
@@ -271,30 +271,30 @@ var faults = []fault{
 	},
 }
 
-// probe is the ask that every fault of its kind refuses and that passes without a fault.
-func probe(cost wire.Cost) *Ask {
+// probe is the request that every fault of its kind refuses and that passes without a fault.
+func probe(cost wire.Cost) *Request {
 	switch cost {
 	case wire.CostMessages:
 		return push(3, Pair{"q0", "p0"})
 	case wire.CostReplay:
-		return &Ask{Cost: cost, Messages: 3, Pairs: []Pair{{"q0", "p0"}}}
+		return &Request{Cost: cost, Messages: 3, Pairs: []Pair{{"q0", "p0"}}}
 	case wire.CostConfigure:
-		return &Ask{Cost: cost, Pairs: []Pair{{Queue: "q0"}}, Retention: 30}
+		return &Request{Cost: cost, Pairs: []Pair{{Queue: "q0"}}, Retention: 30}
 	case wire.CostDelivery:
 		return waitingPop(start.Add(time.Hour))
 	}
-	return &Ask{Cost: cost}
+	return &Request{Cost: cost}
 }
 
-// provoke brings the faults about and returns the cluster and the ask that meets them.
+// provoke brings the faults about and returns the cluster and the request that meets them.
 func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost, faults ...fault,
-) (*plans.Cluster, *Ask) {
+) (*plans.Cluster, *Request) {
 	t.Helper()
 	names.set(Pair{"q0", "p0"})
 	c := clusterWith(nil)
 	var together []func(*plans.Limits)
 	var perKey []func(*plans.KeyLimits)
-	key, ask := keyWith(), probe(cost)
+	key, req := keyWith(), probe(cost)
 	for _, f := range faults {
 		if f.limits != nil {
 			together = append(together, f.limits)
@@ -311,11 +311,11 @@ func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost,
 			}
 			f.prepare(t, g, edited(c, alone), one)
 		}
-		if f.ask != nil {
-			f.ask(ask)
+		if f.changeRequest != nil {
+			f.changeRequest(req)
 		}
 	}
-	ask.Key = editedKey(key, perKey...)
+	req.Key = editedKey(key, perKey...)
 	c = edited(c, limits(together...))
 	for _, f := range faults {
 		if f.cluster != nil {
@@ -325,7 +325,7 @@ func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost,
 	if err := g.EnsureSeeded(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	return c, ask
+	return c, req
 }
 
 func TestEveryLimitRefusesAlone(t *testing.T) {
@@ -336,8 +336,8 @@ func TestEveryLimitRefusesAlone(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%d", f.name, cost), func(t *testing.T) {
 					names := new(fakeSeeder)
 					g := newLedger(t, names)
-					c, ask := provoke(t, g, names, cost, f)
-					err := refused(t, g, c, ask, start, f.code, f.limit)
+					c, req := provoke(t, g, names, cost, f)
+					err := refused(t, g, c, req, start, f.code, f.limit)
 					if err.Code.Retry() == wire.RetryAfter && err.RetryAfter <= 0 {
 						t.Fatalf("%v names no time", err)
 					}
@@ -355,7 +355,7 @@ func TestEveryLimitRefusesAlone(t *testing.T) {
 func TestNoFaultNoRefusal(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
 		for cost := wire.CostRequest; cost <= wire.CostConfigure; cost++ {
-			c, ask := provoke(t, g, names, cost)
+			c, req := provoke(t, g, names, cost)
 			c = edited(c, limits(requestRate(10, 20), messageRate(10, 20), func(l *plans.Limits) {
 				l.MaxQueues, l.MaxPartitionsPerQueue, l.MaxPayloadBytes = new(int64(1)), new(int64(1)), new(int64(5))
 				l.MaxBatchItems, l.MaxRetentionSeconds, l.MaxParkedPops = new(int64(3)), new(int64(30)), new(int64(1))
@@ -364,7 +364,7 @@ func TestNoFaultNoRefusal(t *testing.T) {
 			if err := g.EnsureSeeded(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
-			admit(t, g, c, ask, start)
+			admit(t, g, c, req, start)
 		}
 	})
 }
@@ -387,8 +387,8 @@ func TestFirstRefusalInOrderWins(t *testing.T) {
 						names := new(fakeSeeder)
 						g := newLedger(t, names)
 						// The order in which faults come about must not matter.
-						c, ask := provoke(t, g, names, cost, second, first)
-						refused(t, g, c, ask, start, first.code, first.limit)
+						c, req := provoke(t, g, names, cost, second, first)
+						refused(t, g, c, req, start, first.code, first.limit)
 					})
 				})
 			}
@@ -405,13 +405,13 @@ func TestZeroIsBlockedForEver(t *testing.T) {
 	}
 	tests := map[string]struct {
 		limits func(*plans.Limits)
-		ask    *Ask
+		req    *Request
 		code   wire.Code
 		limit  string
 	}{
 		"request rate":  {requestRate(0, 10), pop(), wire.QuotaExceeded, plans.LimitRequests},
 		"request burst": {requestRate(10, 0), pop(), wire.QuotaExceeded, plans.LimitRequests},
-		"acks too":      {requestRate(0, 0), &Ask{Cost: wire.CostSettle}, wire.QuotaExceeded, plans.LimitRequests},
+		"acks too":      {requestRate(0, 0), &Request{Cost: wire.CostSettle}, wire.QuotaExceeded, plans.LimitRequests},
 		"message rate":  {messageRate(0, 10), push(1), wire.QuotaExceeded, plans.LimitMessages},
 		"message burst": {messageRate(10, 0), push(1), wire.QuotaExceeded, plans.LimitMessages},
 		"queues": {
@@ -455,7 +455,7 @@ func TestZeroIsBlockedForEver(t *testing.T) {
 				if err := g.EnsureSeeded(t.Context(), c); err != nil {
 					t.Fatal(err)
 				}
-				err := refused(t, g, c, test.ask, start, test.code, test.limit)
+				err := refused(t, g, c, test.req, start, test.code, test.limit)
 				if err.RetryAfter != 0 || err.Code.Status() != 403 || err.Limit.ResetSeconds != 0 {
 					t.Fatalf("%v (%d) promises that time cures it", err, err.Code.Status())
 				}
@@ -495,9 +495,9 @@ func TestBatchAboveTheBurstReportsTheMaximum(t *testing.T) {
 func TestItemTooLargeNamesItsIndex(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(func(l *plans.Limits) { l.MaxPayloadBytes = new(int64(10)) })
-		ask := push(5)
-		ask.LargestItem, ask.LargestIndex = 11, 4
-		err := refused(t, g, c, ask, start, wire.PayloadTooLarge, plans.LimitPayload)
+		req := push(5)
+		req.LargestItem, req.LargestIndex = 11, 4
+		err := refused(t, g, c, req, start, wire.PayloadTooLarge, plans.LimitPayload)
 		if !strings.Contains(err.Text(), "item 4") || err.Limit.Limit != 10 || err.Limit.Used != 11 {
 			t.Fatalf("%v with limit %+v", err, err.Limit)
 		}
@@ -567,7 +567,7 @@ func TestProducersWaitForDeliveryDebtAndConsumersDoNot(t *testing.T) {
 func TestAcksGoIntoDebtAndAreRefusedOnlyBelow(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(requestRate(10, 20))
-		ack := &Ask{Cost: wire.CostSettle}
+		ack := &Request{Cost: wire.CostSettle}
 		for i := range 40 {
 			if _, err := g.AskHead(c, nil, wire.CostSettle, start); err != nil {
 				t.Fatalf("ack %d: %v", i, err)
@@ -611,7 +611,7 @@ func TestSingleClientIsAdmittedAfterRetryAfter(t *testing.T) {
 func TestRetryBeforeRetryAfterIsRefused(t *testing.T) {
 	tests := map[string]struct {
 		limits func(*plans.Limits)
-		ask    *Ask
+		req    *Request
 		spend  int // asks until the first refusal
 		limit  string
 	}{
@@ -627,14 +627,14 @@ func TestRetryBeforeRetryAfterIsRefused(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				c := clusterWith(test.limits)
 				for range test.spend {
-					admit(t, g, c, test.ask, start)
+					admit(t, g, c, test.req, start)
 				}
-				err := refused(t, g, c, test.ask, start, wire.RateLimited, test.limit)
+				err := refused(t, g, c, test.req, start, wire.RateLimited, test.limit)
 				early := start.Add(err.RetryAfter - 300*time.Millisecond)
-				if adm, _, _ := g.Admit(c, test.ask, early); adm != nil {
+				if adm, _, _ := g.Admit(c, test.req, early); adm != nil {
 					t.Fatalf("told to wait %v, and admitted 300 ms before", err.RetryAfter)
 				}
-				admit(t, g, c, test.ask, start.Add(err.RetryAfter))
+				admit(t, g, c, test.req, start.Add(err.RetryAfter))
 			})
 		}
 	})
@@ -670,11 +670,11 @@ func TestDebtIsForgivenDownToWhatASmallerPlanAllows(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(limits(requestRate(100, 200), messageRate(100, 200)))
 		for range 400 {
-			admit(t, g, c, &Ask{Cost: wire.CostSettle}, start)
+			admit(t, g, c, &Request{Cost: wire.CostSettle}, start)
 		}
 		g.Settle(admit(t, g, edited(c, messageRate(100, 200)), pop(), start), Outcome{Delivered: 5000}, start)
 		c = edited(c, limits(requestRate(1, 2), messageRate(1, 2)))
-		err := refused(t, g, c, &Ask{Cost: wire.CostSettle}, start, wire.RateLimited, plans.LimitRequests)
+		err := refused(t, g, c, &Request{Cost: wire.CostSettle}, start, wire.RateLimited, plans.LimitRequests)
 		if err.RetryAfter != time.Second {
 			t.Fatalf("an ack waits %v for the old plan's debt", err.RetryAfter)
 		}

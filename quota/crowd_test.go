@@ -16,7 +16,7 @@ func TestConcurrentClientsAreAdmittedWithinTenAttempts(t *testing.T) {
 		callers  int
 		burst    float64
 		wait     func(*wire.Error) time.Duration
-		ask      *Ask
+		req      *Request
 		jitter   func(i int) float64
 		attempts int
 	}{
@@ -37,7 +37,7 @@ func TestConcurrentClientsAreAdmittedWithinTenAttempts(t *testing.T) {
 				t.Parallel()
 				g := newLedger(t, nil)
 				c := clusterWith(requestRate(10, test.burst))
-				if test.ask.Cost == wire.CostMessages {
+				if test.req.Cost == wire.CostMessages {
 					c = clusterWith(messageRate(10, test.burst))
 				}
 				most, admitted, last := 0, 0, start
@@ -46,9 +46,9 @@ func TestConcurrentClientsAreAdmittedWithinTenAttempts(t *testing.T) {
 					all = append(all, &caller{at: start, step: func(who *caller) {
 						who.attempts++
 						now := who.at
-						_, err := g.AskHead(c, nil, test.ask.Cost, now)
+						_, err := g.AskHead(c, nil, test.req.Cost, now)
 						if err == nil {
-							_, _, err = g.Admit(c, test.ask, now)
+							_, _, err = g.Admit(c, test.req, now)
 						}
 						if err == nil {
 							most, last = max(most, who.attempts), now
@@ -102,7 +102,7 @@ func TestConsumersAtThreeTimesTheRateNeverLoseAnAck(t *testing.T) {
 				_, err := g.AskHead(c, nil, cost, now)
 				var a *Admission
 				if err == nil {
-					a, _, err = g.Admit(c, &Ask{Cost: cost}, now)
+					a, _, err = g.Admit(c, &Request{Cost: cost}, now)
 				}
 				switch {
 				case err != nil && holding:

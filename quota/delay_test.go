@@ -14,32 +14,32 @@ import (
 func pushWithDelay(t *testing.T, limiters []*Limiter, c *plans.Cluster, consume bool, batches ...int) (admitted []int) {
 	var all crowd
 	for i, n := range batches {
-		g, ask, arrival := limiters[i%len(limiters)], push(n), start.Add(time.Duration(i)*time.Millisecond)
-		ask.Fingerprint, ask.DelayUntil = 1, arrival.Add(c.Limits.MaxDelay())
+		g, req, arrival := limiters[i%len(limiters)], push(n), start.Add(time.Duration(i)*time.Millisecond)
+		req.Fingerprint, req.DelayUntil = 1, arrival.Add(c.Limits.MaxDelay())
 		var wake time.Time
 		all = append(all, &caller{at: arrival, step: func(who *caller) {
 			now := who.at
 			if who.at = now.Add(10 * time.Millisecond); now.Before(wake) {
 				select {
-				case <-ask.Delay.Turn:
+				case <-req.Delay.Turn:
 				default:
 					return
 				}
 			}
-			report, err := send(g, c, ask, stored, now)
+			report, err := send(g, c, req, stored, now)
 			if report.Delay != nil {
-				ask.Delay, wake = report.Delay, now.Add(report.Delay.Sleep)
+				req.Delay, wake = report.Delay, now.Add(report.Delay.Sleep)
 				return
 			}
-			if who.done = true; ask.Delay != nil {
-				if g.EndDelay(ask.Delay, now); err != nil {
+			if who.done = true; req.Delay != nil {
+				if g.EndDelay(req.Delay, now); err != nil {
 					t.Errorf("batch %d was delayed and then refused: %v", i, err)
 				}
 			}
 			if err == nil {
 				admitted = append(admitted, i)
 			}
-			if _, err := send(g, c, &Ask{Cost: wire.CostDelivery, Fingerprint: 2}, Outcome{Delivered: n * int(flag(consume))}, now); err != nil {
+			if _, err := send(g, c, &Request{Cost: wire.CostDelivery, Fingerprint: 2}, Outcome{Delivered: n * int(flag(consume))}, now); err != nil {
 				t.Errorf("a pop queues behind pushes: %v", err)
 			}
 		}})

@@ -28,7 +28,7 @@
 //  3. The request rate passes. The message rate lacks 10 tokens, so its rule (limit_rate.go) builds a 429 with a wait of
 //     one second.
 //  4. Limiter.completeRefusal (waitlist.go) stores a ticket for the retry, and extends the wait if other requests are ahead.
-//     If Ask.DelayUntil allows it, the caller gets a Delay instead, sleeps and calls Admit again.
+//     If Request.DelayUntil allows it, the caller gets a Delay instead, sleeps and calls Admit again.
 //
 // Had every limit passed, decision.commit, which cannot fail, would have taken the tokens, and Admit would have returned an
 // Admission (admission.go). A refusal changes only backlogs, the waitlist and metrics.
@@ -54,8 +54,8 @@
 //
 // A key with its own limits pays both its buckets and the cluster's, or neither.
 //
-// Retry times are spread so that refused clients do not return together. With Ask.Fingerprint a retry has priority over
-// newer requests, and with Ask.DelayUntil a request may wait instead.
+// Retry times are spread so that refused clients do not return together. With Request.Fingerprint a retry has priority over
+// newer requests, and with Request.DelayUntil a request may wait instead.
 //
 // A request passes a count that the gateway does not know, since the broker also counts, exactly.
 //

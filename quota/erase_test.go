@@ -48,10 +48,10 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 		if err := g.EnsureSeeded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
-		for _, ask := range []*Ask{
+		for _, req := range []*Request{
 			{Cost: wire.CostMessages, Messages: 2, Pairs: []Pair{{"q", "p"}, {"r", "p"}}}, waitingPop(start.Add(time.Hour)),
 		} {
-			a, _, e := g.Admit(c, ask, start)
+			a, _, e := g.Admit(c, req, start)
 			if e != nil {
 				t.Fatal(e)
 			}
@@ -63,7 +63,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 	}
 	// Nobody waits for what is told of an end; but a request that Redis decides comes behind it.
 	for _, c := range clusters {
-		a, _, e := g.Admit(c, &Ask{Cost: wire.CostRequest}, start)
+		a, _, e := g.Admit(c, &Request{Cost: wire.CostRequest}, start)
 		if e != nil {
 			t.Fatal(e)
 		}
@@ -92,9 +92,9 @@ func TestEraseWithoutRedisForgets(t *testing.T) {
 	t.Parallel()
 	g := testLimiter()
 	c := clusterWith(func(l *plans.Limits) { l.RequestsPerSecond, l.RequestsBurst = new(1.0), new(1.0) })
-	admit(t, g, c, &Ask{Cost: wire.CostRequest}, start)
+	admit(t, g, c, &Request{Cost: wire.CostRequest}, start)
 	if err := g.Erase(t.Context(), c.ID); err != nil {
 		t.Fatal(err)
 	}
-	admit(t, g, c, &Ask{Cost: wire.CostRequest}, start) // of a bucket that is new
+	admit(t, g, c, &Request{Cost: wire.CostRequest}, start) // of a bucket that is new
 }

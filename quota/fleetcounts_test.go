@@ -207,7 +207,7 @@ func TestABatchWithThousandsOfNewNames(t *testing.T) {
 	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(limits(counted(40, 100), messageRate(1e6, 1e6)))
 	seedAll(t, c, a, b)
-	many := func(queues, partitions int) *Ask {
+	many := func(queues, partitions int) *Request {
 		var pairs []Pair
 		for q := range queues {
 			for p := range partitions {

@@ -130,16 +130,16 @@ func (r *fleetRun) run(d time.Duration) {
 
 func (r *fleetRun) ask(g *Limiter) {
 	r.t.Helper()
-	ask := &Ask{Cost: wire.CostRequest}
+	req := &Request{Cost: wire.CostRequest}
 	if r.random.IntN(2) == 0 {
-		ask = push(1 + r.random.IntN(2*r.batch-1))
+		req = push(1 + r.random.IntN(2*r.batch-1))
 	}
 	began := time.Now()
 	defer func() { r.waits = max(r.waits, time.Since(began)) }()
-	if _, err := g.AskHead(r.cluster, nil, ask.Cost, r.now); err != nil {
+	if _, err := g.AskHead(r.cluster, nil, req.Cost, r.now); err != nil {
 		return
 	}
-	a, _, err := g.Admit(r.cluster, ask, r.now)
+	a, _, err := g.Admit(r.cluster, req, r.now)
 	switch {
 	case err != nil && err.Code != wire.RateLimited:
 		r.t.Fatalf("at %v: %v", r.now.Sub(start), err)
@@ -149,7 +149,7 @@ func (r *fleetRun) ask(g *Limiter) {
 		heard(g)
 	default:
 		r.requests.admit(r.now, 1)
-		r.messages.admit(r.now, ask.Messages)
+		r.messages.admit(r.now, req.Messages)
 		g.Settle(a, Outcome{Stored: true}, r.now)
 	}
 }

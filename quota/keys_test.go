@@ -40,8 +40,8 @@ func keyMessages(rate, burst float64) func(*plans.KeyLimits) {
 	return func(l *plans.KeyLimits) { l.MessagesPerSecond, l.MessagesBurst = &rate, &burst }
 }
 
-// by is the ask of a key.
-func by(k *plans.Key, a *Ask) *Ask {
+// by is the request of a key.
+func by(k *plans.Key, a *Request) *Request {
 	a.Key = k
 	return a
 }
@@ -199,9 +199,9 @@ func TestAcksGoIntoTheKeysDebt(t *testing.T) {
 			if _, err := g.AskHead(c, key, wire.CostSettle, start); err != nil {
 				t.Fatal(err)
 			}
-			admit(t, g, c, by(key, &Ask{Cost: wire.CostSettle}), start)
+			admit(t, g, c, by(key, &Request{Cost: wire.CostSettle}), start)
 		}
-		err := refused(t, g, c, by(key, &Ask{Cost: wire.CostSettle}), start, wire.RateLimited, plans.LimitKeyRequests)
+		err := refused(t, g, c, by(key, &Request{Cost: wire.CostSettle}), start, wire.RateLimited, plans.LimitKeyRequests)
 		if err.RetryAfter != 100*time.Millisecond {
 			t.Fatalf("an ack waits %v", err.RetryAfter)
 		}

@@ -35,7 +35,7 @@ func TestNames(t *testing.T) {
 	tests := map[string]func(t *testing.T, g ledgerUnderTest, names *fakeSeeder){
 		"an allowance of N gives exactly N named partitions beside Default": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 			c := seeded(t, g, clusterWith(counted(1, 3)))
-			g.Settle(admit(t, g, c, &Ask{Cost: wire.CostConfigure, Pairs: []Pair{{Queue: "q"}}}, start), stored, start)
+			g.Settle(admit(t, g, c, &Request{Cost: wire.CostConfigure, Pairs: []Pair{{Queue: "q"}}}, start), stored, start)
 			for _, p := range []string{"Default", "a", "b", "c"} {
 				g.Settle(admit(t, g, c, push(1, Pair{"q", p}), start), stored, start)
 			}

@@ -119,15 +119,15 @@ func (o *usageTest) pass(d time.Duration) {
 func (o *usageTest) offer(g *Limiter, n int, size int64) bool {
 	o.t.Helper()
 	_ = g.EnsureSeeded(o.t.Context(), o.cluster) // a test of an outage goes on, as a gateway does
-	ask := &Ask{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(n) * size, LargestItem: size}
-	a, _, err := g.Admit(o.cluster, ask, o.now)
+	req := &Request{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(n) * size, LargestItem: size}
+	a, _, err := g.Admit(o.cluster, req, o.now)
 	if err != nil {
 		if err.Code != wire.QuotaExceeded && err.Code != wire.StorageQuotaExceeded {
 			o.t.Fatalf("refused with %v", err)
 		}
 		return false
 	}
-	g.Settle(a, Outcome{Stored: true, StoredBytes: ask.PayloadBytes}, o.now)
+	g.Settle(a, Outcome{Stored: true, StoredBytes: req.PayloadBytes}, o.now)
 	o.stored += int64(n)
 	return true
 }

@@ -20,14 +20,14 @@ func TestDeliveriesPayFromTheirOwnRate(t *testing.T) {
 		c := clusterWith(limits(messageRate(10, 20), deliveryRate(10, 20)))
 		g.Settle(admit(t, g, c, pop(), start), delivered(30), start)
 		admit(t, g, c, push(20), start)
-		for _, ask := range []*Ask{pop(), waitingPop(start.Add(time.Minute))} {
-			err := refused(t, g, c, ask, start, wire.RateLimited, plans.LimitDelivery)
+		for _, req := range []*Request{pop(), waitingPop(start.Add(time.Minute))} {
+			err := refused(t, g, c, req, start, wire.RateLimited, plans.LimitDelivery)
 			if err.Limit.Limit != 10 || err.Limit.Unit != "messages_per_second" {
 				t.Fatalf("limit %+v", err.Limit)
 			}
 		}
 		for _, cost := range []wire.Cost{wire.CostSettle, wire.CostRequest, wire.CostReplay, wire.CostConfigure} {
-			admit(t, g, c, &Ask{Cost: cost}, start)
+			admit(t, g, c, &Request{Cost: cost}, start)
 		}
 	})
 }

@@ -13,24 +13,24 @@ func kvRates(l *plans.Limits) { l.KVReadsPerSecond, l.KVWritesPerSecond = new(10
 func TestKVRates(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(limits(kvRates, requestRate(100, 100)))
-		refused(t, g, c, &Ask{KVWrites: 11}, start, wire.BatchExceedsBurst, plans.LimitKVWrites)
-		g.Refund(admit(t, g, c, &Ask{KVReads: 20, KVWrites: 10}, start), start)
-		admit(t, g, c, &Ask{KVWrites: 10}, start)
-		err := refused(t, g, c, &Ask{KVReads: 20, KVWrites: 5}, start, wire.RateLimited, plans.LimitKVWrites)
+		refused(t, g, c, &Request{KVWrites: 11}, start, wire.BatchExceedsBurst, plans.LimitKVWrites)
+		g.Refund(admit(t, g, c, &Request{KVReads: 20, KVWrites: 10}, start), start)
+		admit(t, g, c, &Request{KVWrites: 10}, start)
+		err := refused(t, g, c, &Request{KVReads: 20, KVWrites: 5}, start, wire.RateLimited, plans.LimitKVWrites)
 		if err.RetryAfter != time.Second {
 			t.Errorf("wait %v, want 1s", err.RetryAfter)
 		}
 		// A transaction that acknowledges may go into debt for its request, but not for its writes.
-		refused(t, g, c, &Ask{Cost: wire.CostSettle, KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
-		admit(t, g, c, &Ask{KVReads: 20}, start) // the refusal took no reads
-		refused(t, g, c, &Ask{KVReads: 1}, start, wire.RateLimited, plans.LimitKVReads)
+		refused(t, g, c, &Request{Cost: wire.CostSettle, KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
+		admit(t, g, c, &Request{KVReads: 20}, start) // the refusal took no reads
+		refused(t, g, c, &Request{KVReads: 1}, start, wire.RateLimited, plans.LimitKVReads)
 		admit(t, g, c, push(1), start)
-		admit(t, g, edited(c, limits(kvRates, modes(plans.Shadow, plans.LimitKVReads))), &Ask{KVReads: 1}, start)
-		admit(t, g, c, &Ask{KVWrites: 5}, start.Add(time.Second))
+		admit(t, g, edited(c, limits(kvRates, modes(plans.Shadow, plans.LimitKVReads))), &Request{KVReads: 1}, start)
+		admit(t, g, c, &Request{KVWrites: 5}, start.Add(time.Second))
 
 		readOnly := clusterWith(func(l *plans.Limits) { l.KVWritesPerSecond = new(0.0) })
-		refused(t, g, readOnly, &Ask{KVWrites: 1}, start, wire.QuotaExceeded, plans.LimitKVWrites)
-		admit(t, g, readOnly, &Ask{KVReads: 1000}, start)
+		refused(t, g, readOnly, &Request{KVWrites: 1}, start, wire.QuotaExceeded, plans.LimitKVWrites)
+		admit(t, g, readOnly, &Request{KVReads: 1000}, start)
 	})
 }
 
@@ -38,15 +38,15 @@ func TestGatewaysShareKVRates(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(kvRates)
-	first := admit(t, a, c, &Ask{KVWrites: 6}, start)
+	first := admit(t, a, c, &Request{KVWrites: 6}, start)
 	if level := b.Status(t.Context(), c, start).Limits[limitKVWrites].Bucket.Level; level != 4 {
 		t.Errorf("the other gateway sees %v tokens, want 4", level)
 	}
-	admit(t, b, c, &Ask{KVWrites: 4}, start)
-	refused(t, a, c, &Ask{KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
+	admit(t, b, c, &Request{KVWrites: 4}, start)
+	refused(t, a, c, &Request{KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
 	a.Refund(first, start)
 	heard(a)
-	admit(t, b, c, &Ask{KVWrites: 6}, start)
+	admit(t, b, c, &Request{KVWrites: 6}, start)
 }
 
 func TestTransientMessagesUseOnlyTheRate(t *testing.T) {
@@ -62,7 +62,7 @@ func TestTransientMessagesUseOnlyTheRate(t *testing.T) {
 
 func TestStateWithoutMessagesCountsAgainstStorage(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-		c, state := clusterWith(retained(10)), &Ask{Cost: wire.CostMessages, PayloadBytes: 10}
+		c, state := clusterWith(retained(10)), &Request{Cost: wire.CostMessages, PayloadBytes: 10}
 		g.Settle(admit(t, g, c, state, start), Outcome{Stored: true, StoredBytes: 10}, start)
 		refused(t, g, c, state, start, wire.StorageQuotaExceeded, plans.LimitStorage)
 	})

@@ -10,10 +10,10 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func overdraft(messages int) *Ask {
-	ask := push(messages)
-	ask.Overdraft = true
-	return ask
+func overdraft(messages int) *Request {
+	req := push(messages)
+	req.Overdraft = true
+	return req
 }
 
 func TestOverdraft(t *testing.T) {
@@ -32,10 +32,10 @@ func TestOverdraft(t *testing.T) {
 func TestOnlyHugeBatchesWaitForMoreThanAMinute(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(messageRate(10, 20))
-		wantWait := func(ask *Ask, now time.Time, want time.Duration) {
+		wantWait := func(req *Request, now time.Time, want time.Duration) {
 			t.Helper()
-			if got := refused(t, g, c, ask, now, wire.RateLimited, plans.LimitMessages).RetryAfter; got != want {
-				t.Fatalf("%d messages must wait %v, want %v", ask.Messages, got, want)
+			if got := refused(t, g, c, req, now, wire.RateLimited, plans.LimitMessages).RetryAfter; got != want {
+				t.Fatalf("%d messages must wait %v, want %v", req.Messages, got, want)
 			}
 		}
 		g.Refund(admit(t, g, c, overdraft(50_000), start), start) // a failed push leaves no debt
@@ -70,7 +70,7 @@ func TestHugeBatchPassesOnABusyCluster(t *testing.T) {
 					retryAt = now.Add(min(err.RetryAfter, 30*time.Second)) // the longest throttle time
 				}
 				if consuming {
-					if adm, _, err := g.Admit(c, &Ask{Cost: wire.CostDelivery}, now); err == nil {
+					if adm, _, err := g.Admit(c, &Request{Cost: wire.CostDelivery}, now); err == nil {
 						g.Settle(adm, Outcome{Delivered: 20}, now)
 						others++
 					}
@@ -104,16 +104,16 @@ func TestOverdraftsStayWithinTheRateTheBurstAndOneRequest(t *testing.T) {
 		for range 60 {
 			pause := time.Duration(rapid.SampledFrom([]int{0, 1, 2, 30, 61, 400}).Draw(t, "seconds")) * time.Second
 			now, ahead = now.Add(pause), max(0, ahead-rate*pause.Seconds())
-			g, ask := limiters[rapid.IntRange(0, len(limiters)-1).Draw(t, "gateway")], push(rapid.IntRange(1, burst).Draw(t, "push"))
+			g, req := limiters[rapid.IntRange(0, len(limiters)-1).Draw(t, "gateway")], push(rapid.IntRange(1, burst).Draw(t, "push"))
 			if rapid.Bool().Draw(t, "Kafka") {
-				ask = overdraft(rapid.SampledFrom([]int{5, 300, 610, 611, 2000, 9000}).Draw(t, "batch"))
-				ask.Fingerprint = rapid.Uint64Range(0, 2).Draw(t, "fingerprint")
+				req = overdraft(rapid.SampledFrom([]int{5, 300, 610, 611, 2000, 9000}).Draw(t, "batch"))
+				req.Fingerprint = rapid.Uint64Range(0, 2).Draw(t, "fingerprint")
 			}
 			if rapid.Bool().Draw(t, "edit") {
 				c = edited(c, messageRate(rate, burst))
 			}
 			g.Sweep(now)
-			adm, _, err := g.Admit(c, ask, now)
+			adm, _, err := g.Admit(c, req, now)
 			if err != nil {
 				if err.Code != wire.RateLimited {
 					t.Fatal(err)
@@ -121,7 +121,7 @@ func TestOverdraftsStayWithinTheRateTheBurstAndOneRequest(t *testing.T) {
 				continue
 			}
 			g.Settle(adm, Outcome{}, now)
-			ahead, largest = ahead+float64(ask.Messages), max(largest, ask.Messages)
+			ahead, largest = ahead+float64(req.Messages), max(largest, req.Messages)
 			if ahead > float64(burst+largest) {
 				t.Fatalf("%v messages beyond the rate; the largest request had %d", ahead, largest)
 			}

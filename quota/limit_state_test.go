@@ -85,7 +85,7 @@ func TestLifecycleStatesBlockStoring(t *testing.T) {
 		g := testLimiter()
 		c := &plans.Cluster{ID: uuid.New(), Slug: "c", Status: s}
 		for _, cost := range []wire.Cost{wire.CostMessages, wire.CostReplay} {
-			_, _, e := g.Admit(c, &Ask{Cost: cost, Messages: 1}, start)
+			_, _, e := g.Admit(c, &Request{Cost: cost, Messages: 1}, start)
 			got := ""
 			if e != nil {
 				got = string(e.Code)
@@ -94,7 +94,7 @@ func TestLifecycleStatesBlockStoring(t *testing.T) {
 				t.Errorf("%s, cost %d: got %q, want %q", s, cost, got, want)
 			}
 		}
-		a, _, e := g.Admit(c, &Ask{Cost: wire.CostSettle}, start)
+		a, _, e := g.Admit(c, &Request{Cost: wire.CostSettle}, start)
 		if e != nil {
 			t.Fatalf("%s: a transaction that only acknowledges: %v", s, e)
 		}

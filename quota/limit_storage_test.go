@@ -14,8 +14,8 @@ func retained(most int64) func(*plans.Limits) {
 	return func(l *plans.Limits) { l.MaxRetainedBytes = &most }
 }
 
-func bytesOf(n int64) *Ask {
-	return &Ask{Cost: wire.CostMessages, Messages: 1, PayloadBytes: n, LargestItem: n}
+func bytesOf(n int64) *Request {
+	return &Request{Cost: wire.CostMessages, Messages: 1, PayloadBytes: n, LargestItem: n}
 }
 
 func TestRetainedBytes(t *testing.T) {

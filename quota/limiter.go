@@ -102,7 +102,7 @@ func (g *Limiter) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now 
 	l := g.open(c, t)
 	defer l.mu.Unlock()
 	d := &l.decision
-	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
+	d.begin(&l.acc, c, Request{Cost: cost, Key: key}, true, now, t)
 	err := g.backend.checkRequestRate(l, d)
 	report := l.report(err)
 	d.clear()
@@ -113,7 +113,7 @@ func (g *Limiter) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now 
 // refusal; order.go lists the limits and their errors.
 //
 // It may wait for Redis. Call EnsureSeeded first for a push or a configure, and see Recount for a refusal on counts.
-func (g *Limiter) Admit(c *plans.Cluster, req *Ask, now time.Time) (*Admission, Report, *wire.Error) {
+func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
 	adm, report, err := g.backend.admit(c, *req, now)
 	if err == nil {
 		return adm, report, nil

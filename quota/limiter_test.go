@@ -46,9 +46,9 @@ func TestShadowCountsReportsAndLetsThrough(t *testing.T) {
 				registry := prometheus.NewRegistry()
 				names := new(fakeSeeder)
 				g := testLimiter(WithSeeder(names), WithRegisterer(registry))
-				c, ask := provoke(t, g, names, cost, f)
+				c, req := provoke(t, g, names, cost, f)
 				c = edited(c, limits(f.limits, modes(plans.Shadow, f.limit)))
-				adm, report, err := g.Admit(c, ask, start)
+				adm, report, err := g.Admit(c, req, start)
 				if err != nil {
 					t.Fatalf("a shadowed limit refused: %v", err)
 				}
@@ -60,7 +60,7 @@ func TestShadowCountsReportsAndLetsThrough(t *testing.T) {
 				}
 				g.Settle(adm, stored, start)
 				c = edited(c, limits(f.limits, modes(plans.Off, f.limit)))
-				if _, report, err = g.Admit(c, ask, start); err != nil || report != (Report{}) {
+				if _, report, err = g.Admit(c, req, start); err != nil || report != (Report{}) {
 					t.Fatalf("a limit that is off: %+v, %v", report, err)
 				}
 			})
@@ -174,7 +174,7 @@ func TestReportsNameTheLimitClosestToRefusing(t *testing.T) {
 	half := start.Add(500 * time.Millisecond)
 	tests := map[string]struct {
 		limits func(*plans.Limits)
-		ask    *Ask
+		req    *Request
 		want   Report
 	}{
 		"the request bucket alone": {
@@ -202,7 +202,7 @@ func TestReportsNameTheLimitClosestToRefusing(t *testing.T) {
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, got, err := testLimiter().Admit(clusterWith(test.limits), test.ask, start)
+			_, got, err := testLimiter().Admit(clusterWith(test.limits), test.req, start)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -404,15 +404,15 @@ func TestConcurrentUse(t *testing.T) {
 				if _, err := g.AskHead(c, nil, cost, now); err != nil {
 					continue
 				}
-				ask := probe(cost)
+				req := probe(cost)
 				if cost == wire.CostMessages {
-					ask = push(2, Pair{fmt.Sprint("q", random.IntN(5)), fmt.Sprint("p", random.IntN(6))})
+					req = push(2, Pair{fmt.Sprint("q", random.IntN(5)), fmt.Sprint("p", random.IntN(6))})
 				}
-				a, _, err := g.Admit(c, ask, now)
+				a, _, err := g.Admit(c, req, now)
 				if err != nil {
 					continue
 				}
-				if ask.Wait {
+				if req.Wait {
 					if parkedNow.Add(1) > int64(5*len(clusters)) {
 						t.Error("more polls parked than slots")
 					}

@@ -54,7 +54,7 @@ func wantOneBurst(t *testing.T, limiters ...*Limiter) (c *plans.Cluster, degrade
 	c = clusterWith(requestRate(0.001, 4))
 	admitted := 0
 	for i := range 12 {
-		adm, report, _ := limiters[i%len(limiters)].Admit(c, &Ask{Fingerprint: uint64(i + 1)}, time.Now())
+		adm, report, _ := limiters[i%len(limiters)].Admit(c, &Request{Fingerprint: uint64(i + 1)}, time.Now())
 		admitted, degraded = admitted+int(flag(adm != nil)), degraded+int(flag(report.Alone))
 	}
 	if admitted != 4 {

@@ -54,25 +54,25 @@ func TestTheScriptCountsAsTheBucketDoes(t *testing.T) {
 			shared.fleet().tend(now)
 			switch rapid.SampledFrom([]string{"ask", "ask", "ask", "end", "edit"}).Draw(t, "step") {
 			case "ask":
-				ask := &Ask{Cost: rapid.SampledFrom([]wire.Cost{
+				req := &Request{Cost: rapid.SampledFrom([]wire.Cost{
 					wire.CostRequest, wire.CostMessages, wire.CostDelivery, wire.CostSettle,
 				}).Draw(t, "cost"), Key: rapid.SampledFrom(keys).Draw(t, "key")}
-				switch ask.Cost {
+				switch req.Cost {
 				case wire.CostMessages:
-					ask.Messages = rapid.IntRange(0, 32).Draw(t, "messages")
-					if ask.Overdraft = rapid.Bool().Draw(t, "Kafka"); ask.Overdraft {
-						ask.Messages *= rapid.SampledFrom([]int{1, 100}).Draw(t, "times")
+					req.Messages = rapid.IntRange(0, 32).Draw(t, "messages")
+					if req.Overdraft = rapid.Bool().Draw(t, "Kafka"); req.Overdraft {
+						req.Messages *= rapid.SampledFrom([]int{1, 100}).Draw(t, "times")
 					}
 				case wire.CostDelivery:
-					ask.Wait, ask.Deadline = rapid.Bool().Draw(t, "waits"), now.Add(time.Minute)
+					req.Wait, req.Deadline = rapid.Bool().Draw(t, "waits"), now.Add(time.Minute)
 				}
-				a, report, err := local.Admit(c, ask, now)
-				b, sharedReport, sharedErr := shared.Admit(c, ask, now)
+				a, report, err := local.Admit(c, req, now)
+				b, sharedReport, sharedErr := shared.Admit(c, req, now)
 				if got, want := verdict(sharedErr), verdict(err); got != want {
 					t.Fatalf("Redis says %s, want %s", got, want)
 				}
 				// A line of promises shrinks in whole millionths of a token, in steps that differ.
-				if err != nil && (sharedErr.RetryAfter-err.RetryAfter).Abs() > time.Duration(10/slowest(c, ask.Key))*time.Microsecond {
+				if err != nil && (sharedErr.RetryAfter-err.RetryAfter).Abs() > time.Duration(10/slowest(c, req.Key))*time.Microsecond {
 					t.Fatalf("Redis says to wait %v, want %v", sharedErr.RetryAfter, err.RetryAfter)
 				}
 				report.Reset, sharedReport.Reset = 0, 0 // rounded apart

@@ -49,9 +49,9 @@ func TestABriefRedisTimeoutAddsNothingToThePlan(t *testing.T) {
 	for _, leases := range []bool{false, true} {
 		for _, perKey := range []bool{false, true} {
 			t.Run(fmt.Sprintf("leases %t, per key %t", leases, perKey), func(t *testing.T) {
-				limiters, c, ask := twoGateways(t, leases), clusterWith(requestRate(20, 30)), push(1)
+				limiters, c, req := twoGateways(t, leases), clusterWith(requestRate(20, 30)), push(1)
 				if perKey {
-					c, ask.Key = clusterWith(nil), keyWith(keyRequests(20, 30))
+					c, req.Key = clusterWith(nil), keyWith(keyRequests(20, 30))
 				}
 				admitted := 0
 				for at := 0 * ms; at <= 2010*ms; at += 10 * ms {
@@ -62,7 +62,7 @@ func TestABriefRedisTimeoutAddsNothingToThePlan(t *testing.T) {
 						reconnect(start.Add(at), limiters[1])
 					}
 					for client := range 4 {
-						if _, err := send(limiters[client%2], c, ask, stored, start.Add(at)); err == nil {
+						if _, err := send(limiters[client%2], c, req, stored, start.Add(at)); err == nil {
 							admitted++
 						}
 						heard(limiters[client%2])
@@ -120,11 +120,11 @@ func TestManyNamesOverAShadowLimitStillPayTheRate(t *testing.T) {
 	if err := a.EnsureSeeded(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	ask := push(2 * namesPerCall)
-	for i := range ask.Messages {
-		ask.Pairs = append(ask.Pairs, Pair{"orders", fmt.Sprint(i)})
+	req := push(2 * namesPerCall)
+	for i := range req.Messages {
+		req.Pairs = append(req.Pairs, Pair{"orders", fmt.Sprint(i)})
 	}
-	a.Settle(admit(t, a, c, ask, start), stored, start)
+	a.Settle(admit(t, a, c, req, start), stored, start)
 	heard(a)
 	_ = refused(t, b, c, pop(), start, wire.RateLimited, plans.LimitRequests)
 }

@@ -7,7 +7,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func replay(pairs ...Pair) *Ask { return &Ask{Cost: wire.CostReplay, Messages: 1, Pairs: pairs} }
+func replay(pairs ...Pair) *Request {
+	return &Request{Cost: wire.CostReplay, Messages: 1, Pairs: pairs}
+}
 
 // What returns to the log was pushed before: it takes a request and no rate of messages, not even when that is spent.
 func TestAReplayTakesNoRate(t *testing.T) {
@@ -76,7 +78,7 @@ func TestTransactionHeadersAreCheckedLikeAnAck(t *testing.T) {
 				t.Fatalf("head %d: %v", i, err)
 			}
 			refused(t, g, c, push(1), start, wire.RateLimited, plans.LimitRequests)
-			admit(t, g, c, &Ask{Cost: wire.CostSettle}, start)
+			admit(t, g, c, &Request{Cost: wire.CostSettle}, start)
 		}
 		if _, err := g.AskHead(c, nil, wire.CostMixed, start); err == nil || err.Code != wire.RateLimited {
 			t.Fatalf("below the debt of acks: %v", err)

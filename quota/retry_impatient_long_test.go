@@ -24,9 +24,9 @@ func (p impatient) beside(t *testing.T, limiters []*Limiter, seed uint64) (longe
 	dice, c := rand.New(rand.NewPCG(seed, 0)), clusterWith(messageRate(rate, burst))
 	admitted := 0
 	offer := func(messages int, body uint64, now time.Time) (retryAfter time.Duration) {
-		ask := push(messages)
-		ask.Fingerprint = body
-		if _, err := send(limiters[dice.IntN(len(limiters))], c, ask, stored, now); err != nil {
+		req := push(messages)
+		req.Fingerprint = body
+		if _, err := send(limiters[dice.IntN(len(limiters))], c, req, stored, now); err != nil {
 			return time.Duration(err.RetryAfterSeconds()) * time.Second
 		}
 		if admitted += messages; float64(admitted) > burst+rate*now.Sub(start).Seconds() {

@@ -16,9 +16,9 @@ func TestImmediateRetriesReserveNothing(t *testing.T) {
 			body     uint64
 			admitted bool
 		}{{6, 1, true}, {6, 2, false}, {6, 2, false}, {6, 2, false}, {6, 2, false}, {4, 3, true}} {
-			ask := push(try.messages)
-			ask.Fingerprint, now = try.body, now.Add(20*time.Millisecond)
-			if _, err := send(limiters[i%n], c, ask, stored, now); (err == nil) != try.admitted {
+			req := push(try.messages)
+			req.Fingerprint, now = try.body, now.Add(20*time.Millisecond)
+			if _, err := send(limiters[i%n], c, req, stored, now); (err == nil) != try.admitted {
 				t.Errorf("%d gateways, request %d: %v", n, i, err)
 			}
 		}
@@ -31,9 +31,9 @@ func TestARaisedRateDropsTheTicketsOfTheOldOne(t *testing.T) {
 		limiters, c, now := gatewaysOf(t, n), clusterWith(messageRate(0.001, 3)), start
 		admitted := func(requests int) (count int) {
 			for i := range requests {
-				ask := push(1)
-				ask.Fingerprint, now = 1, now.Add(20*time.Millisecond)
-				if _, err := send(limiters[i%n], c, ask, stored, now); err == nil {
+				req := push(1)
+				req.Fingerprint, now = 1, now.Add(20*time.Millisecond)
+				if _, err := send(limiters[i%n], c, req, stored, now); err == nil {
 					count++
 				}
 			}
@@ -75,7 +75,7 @@ func TestRepeatedRefusalsCostNoTokens(t *testing.T) {
 				c, sent := clusterWith(requestRate(1, 3)), 0
 				admitted := func(body uint64, at time.Duration) bool {
 					sent++
-					_, err := send(limiters[sent%n], c, &Ask{Fingerprint: body}, Outcome{}, start.Add(at))
+					_, err := send(limiters[sent%n], c, &Request{Fingerprint: body}, Outcome{}, start.Add(at))
 					return err == nil
 				}
 				for range 3 {

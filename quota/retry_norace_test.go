@@ -18,10 +18,10 @@ func TestRepeatedBodiesOfManySizesDoNotWasteTheRate(t *testing.T) {
 		g, c, dice := testLimiter(), clusterWith(messageRate(rate, burst)), rand.New(rand.NewPCG(seed, 0))
 		admitted := 0
 		for at := -time.Second; at < seconds*time.Second; at += time.Duration(dice.IntN(28_000)) * time.Microsecond {
-			ask := push(1 + dice.IntN(2)*dice.IntN(burst))
-			ask.Fingerprint = uint64(ask.Messages)
-			if _, _, err := g.Admit(c, ask, start.Add(at)); err == nil && at >= 0 {
-				admitted += ask.Messages
+			req := push(1 + dice.IntN(2)*dice.IntN(burst))
+			req.Fingerprint = uint64(req.Messages)
+			if _, _, err := g.Admit(c, req, start.Add(at)); err == nil && at >= 0 {
+				admitted += req.Messages
 			}
 		}
 		if want := 0.99*rate*seconds - rate/10; float64(admitted) < want {

@@ -26,16 +26,16 @@ func gatewaysOf(t *testing.T, n int) []*Limiter {
 }
 
 // send asks for a request as the gateway does, and settles it with o if it is admitted.
-func send(g *Limiter, c *plans.Cluster, ask *Ask, o Outcome, now time.Time) (Report, *wire.Error) {
+func send(g *Limiter, c *plans.Cluster, req *Request, o Outcome, now time.Time) (Report, *wire.Error) {
 	if g.fleet() != nil {
 		defer heard(g)
 	}
-	report, err := g.AskHead(c, ask.Key, ask.Cost, now)
+	report, err := g.AskHead(c, req.Key, req.Cost, now)
 	if err != nil {
-		g.HeadRefused(c, &Ask{Cost: ask.Cost, Key: ask.Key, Fingerprint: ask.Fingerprint}, &report, err, now)
+		g.HeadRefused(c, &Request{Cost: req.Cost, Key: req.Key, Fingerprint: req.Fingerprint}, &report, err, now)
 		return report, err
 	}
-	adm, report, err := g.Admit(c, ask, now)
+	adm, report, err := g.Admit(c, req, now)
 	if err == nil {
 		g.Settle(adm, o, now)
 	}
@@ -64,23 +64,23 @@ func (p producers) run(t *testing.T, limiters []*Limiter, seed uint64) (attempts
 	var all crowd
 	running, backlog, spent, level, last := p.clients, 0, 0, p.burst, start
 	for i := range p.clients {
-		ask, left := push(p.batches[i%len(p.batches)]), p.pushes
+		req, left := push(p.batches[i%len(p.batches)]), p.pushes
 		all = append(all, &caller{at: start.Add(latency()), step: func(who *caller) {
 			now := who.at
 			who.at = now.Add(latency())
 			who.attempts++
-			if ask.Fingerprint = 1; !p.identical {
-				ask.Fingerprint = uint64(i<<16 + left)
+			if req.Fingerprint = 1; !p.identical {
+				req.Fingerprint = uint64(i<<16 + left)
 			}
-			if _, err := send(limiters[dice.IntN(len(limiters))], c, ask, stored, now); err != nil {
+			if _, err := send(limiters[dice.IntN(len(limiters))], c, req, stored, now); err != nil {
 				who.at = who.at.Add(time.Duration(err.RetryAfterSeconds()*(800+dice.IntN(401))) * time.Millisecond)
 				return
 			}
-			if level = min(p.burst, level+p.rate*now.Sub(last).Seconds()) - float64(ask.Messages); level < -1e-6 {
+			if level = min(p.burst, level+p.rate*now.Sub(last).Seconds()) - float64(req.Messages); level < -1e-6 {
 				t.Fatalf("at %v: %v more admitted than burst + rate x time", now.Sub(start), -level)
 			}
 			attempts, who.attempts, last = max(attempts, who.attempts), 0, now
-			backlog, spent = backlog+p.groups*ask.Messages, spent+ask.Messages
+			backlog, spent = backlog+p.groups*req.Messages, spent+req.Messages
 			if left--; left == 0 {
 				who.done = true
 				running--
@@ -89,8 +89,8 @@ func (p producers) run(t *testing.T, limiters []*Limiter, seed uint64) (attempts
 	}
 	all = append(all, &caller{at: start, step: func(who *caller) {
 		if who.done = running == 0 || p.groups == 0; backlog > 0 && !who.done {
-			ask := &Ask{Cost: wire.CostDelivery, Fingerprint: 1 << 63}
-			if _, err := send(limiters[dice.IntN(len(limiters))], c, ask, Outcome{Delivered: backlog}, who.at); err == nil {
+			req := &Request{Cost: wire.CostDelivery, Fingerprint: 1 << 63}
+			if _, err := send(limiters[dice.IntN(len(limiters))], c, req, Outcome{Delivered: backlog}, who.at); err == nil {
 				spent, backlog = spent+backlog, 0
 			}
 		}
@@ -122,12 +122,12 @@ func TestClientsThatIgnoreRetryAfterStillGetTheRate(t *testing.T) {
 			g, c, dice := testLimiter(), clusterWith(messageRate(plan.rate, plan.burst)), rand.New(rand.NewPCG(1, 0))
 			admitted := 0
 			for at := time.Duration(0); at < time.Minute; at += 20 * time.Millisecond {
-				ask := push(1 + dice.IntN(2)*dice.IntN(5))
-				if ask.Fingerprint = dice.Uint64(); identical {
-					ask.Fingerprint = uint64(ask.Messages)
+				req := push(1 + dice.IntN(2)*dice.IntN(5))
+				if req.Fingerprint = dice.Uint64(); identical {
+					req.Fingerprint = uint64(req.Messages)
 				}
-				if _, err := send(g, c, ask, stored, start.Add(at)); err == nil {
-					admitted += ask.Messages
+				if _, err := send(g, c, req, stored, start.Add(at)); err == nil {
+					admitted += req.Messages
 				}
 			}
 			if most := plan.burst + 60*plan.rate; float64(admitted) < 0.99*most || float64(admitted) > most {
@@ -151,7 +151,7 @@ func TestSingleClientIsAdmittedAfterRetryAfterWithAnyBody(t *testing.T) {
 		limiters, c, now := gatewaysOf(t, n), clusterWith(requestRate(0.4, 1)), start
 		dice, due := rand.New(rand.NewPCG(1, 0)), true
 		for i := range 400 {
-			_, err := send(limiters[dice.IntN(n)], c, &Ask{Fingerprint: uint64(max(1, i-200))}, Outcome{}, now)
+			_, err := send(limiters[dice.IntN(n)], c, &Request{Fingerprint: uint64(max(1, i-200))}, Outcome{}, now)
 			if err != nil && due {
 				t.Fatalf("%d gateways, request %d: %v", n, i, err)
 			}

@@ -20,7 +20,7 @@ import (
 )
 
 // together makes the requests wait for one round trip, in their order, and returns what was admitted. Meanwhile others end.
-func together(g *Limiter, c *plans.Cluster, asks []*Ask, now time.Time, end func()) []*Admission {
+func together(g *Limiter, c *plans.Cluster, reqs []*Request, now time.Time, end func()) []*Admission {
 	p := &g.fleet().pipe
 	lane := g.fleet().keysOf(c.ID).lane
 	busy, release := make(chan struct{}), make(chan struct{})
@@ -31,7 +31,7 @@ func together(g *Limiter, c *plans.Cluster, asks []*Ask, now time.Time, end func
 	}})
 	p.Flush(lane)
 	<-busy
-	done, ended := make(chan *Admission, len(asks)), 0
+	done, ended := make(chan *Admission, len(reqs)), 0
 	var admitted []*Admission
 	take := func(a *Admission) {
 		if ended++; a != nil {
@@ -39,11 +39,11 @@ func together(g *Limiter, c *plans.Cluster, asks []*Ask, now time.Time, end func
 		}
 	}
 	waiting := func() int { return p.Queued(lane) }
-	for _, ask := range asks {
+	for _, req := range reqs {
 		end()
 		before, was := waiting(), ended
 		go func() {
-			a, _, _ := g.Admit(c, ask, now) // whatever it says
+			a, _, _ := g.Admit(c, req, now) // whatever it says
 			done <- a
 		}()
 		for waiting() == before && ended == was {
@@ -56,7 +56,7 @@ func together(g *Limiter, c *plans.Cluster, asks []*Ask, now time.Time, end func
 		}
 	}
 	close(release)
-	for ended < len(asks) {
+	for ended < len(reqs) {
 		take(<-done)
 	}
 	heard(g)
@@ -235,23 +235,23 @@ func offerTogether(t *testing.T, rt *rapid.T, g *Limiter) {
 	var open []*Admission
 	for range rapid.IntRange(1, 8).Draw(rt, "rounds") {
 		now = now.Add(time.Duration(rapid.Int64Range(0, 2e6).Draw(rt, "dt")) * time.Microsecond)
-		asks := make([]*Ask, rapid.IntRange(1, 2*redispipe.MaxBatch).Draw(rt, "asks"))
-		for i := range asks {
-			ask := &Ask{Cost: rapid.SampledFrom([]wire.Cost{
+		reqs := make([]*Request, rapid.IntRange(1, 2*redispipe.MaxBatch).Draw(rt, "asks"))
+		for i := range reqs {
+			req := &Request{Cost: rapid.SampledFrom([]wire.Cost{
 				wire.CostRequest, wire.CostMessages, wire.CostMessages, wire.CostDelivery, wire.CostSettle,
 			}).Draw(rt, "cost"), Key: rapid.SampledFrom(keys).Draw(rt, "key")}
-			switch ask.Cost {
+			switch req.Cost {
 			case wire.CostMessages:
-				ask.Messages = rapid.IntRange(0, 9).Draw(rt, "messages")
-				ask.PayloadBytes = 3 * int64(ask.Messages)
+				req.Messages = rapid.IntRange(0, 9).Draw(rt, "messages")
+				req.PayloadBytes = 3 * int64(req.Messages)
 			case wire.CostDelivery:
-				ask.Wait, ask.Deadline = rapid.Bool().Draw(rt, "waits"), now.Add(time.Minute)
+				req.Wait, req.Deadline = rapid.Bool().Draw(rt, "waits"), now.Add(time.Minute)
 			}
-			asks[i] = ask
+			reqs[i] = req
 		}
 		var passed []*Admission
 		passed, open = open, nil
-		open = together(g, c, asks, now, func() {
+		open = together(g, c, reqs, now, func() {
 			if len(passed) == 0 || rapid.IntRange(0, 2).Draw(rt, "none ends") > 0 {
 				return
 			}

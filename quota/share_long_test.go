@@ -61,17 +61,17 @@ func (w drain) run(t *testing.T, workerLimiters, producerLimiters []*Limiter, d 
 		c = edited(c, limits(requestRate(60, 120), messageRate(20, 100), maxDelay(25*time.Second)))
 		messages.burst += float64(max(0, w.batch-50))
 	}
-	try := func(who *caller, g *Limiter, ask *Ask, o Outcome) bool {
+	try := func(who *caller, g *Limiter, req *Request, o Outcome) bool {
 		now := who.at
 		who.at = now.Add(time.Duration(2+dice.IntN(20)) * time.Millisecond)
-		report, err := send(g, c, ask, o, now)
+		report, err := send(g, c, req, o, now)
 		if report.Delay != nil {
-			ask.Delay, who.at = report.Delay, now.Add(min(report.Delay.Sleep, delayRecheck))
+			req.Delay, who.at = report.Delay, now.Add(min(report.Delay.Sleep, delayRecheck))
 			return false
 		}
-		if ask.Delay != nil {
-			g.EndDelay(ask.Delay, now)
-			ask.Delay = nil
+		if req.Delay != nil {
+			g.EndDelay(req.Delay, now)
+			req.Delay = nil
 		}
 		if err != nil {
 			who.attempts++
@@ -82,8 +82,8 @@ func (w drain) run(t *testing.T, workerLimiters, producerLimiters []*Limiter, d 
 			}
 			return false
 		}
-		messages.take(t, ask.Messages, now)
-		if withAcks.take(t, 1, now); ask.Cost != wire.CostSettle {
+		messages.take(t, req.Messages, now)
+		if withAcks.take(t, 1, now); req.Cost != wire.CostSettle {
 			requests.take(t, 1, now)
 		}
 		who.attempts = 0
@@ -91,12 +91,12 @@ func (w drain) run(t *testing.T, workerLimiters, producerLimiters []*Limiter, d 
 	}
 	var all crowd
 	for range w.workers {
-		ack, leased := &Ask{Cost: wire.CostSettle, Key: key, Fingerprint: dice.Uint64()}, w.extends
+		ack, leased := &Request{Cost: wire.CostSettle, Key: key, Fingerprint: dice.Uint64()}, w.extends
 		all = append(all, &caller{at: start, step: func(who *caller) {
 			g := workerLimiters[dice.IntN(len(workerLimiters))]
 			if leased {
 				leased = !try(who, g, ack, Outcome{}) || w.extends
-			} else if leased = try(who, g, &Ask{Cost: wire.CostDelivery, Key: key, Fingerprint: 1}, delivered(w.perPop)); leased {
+			} else if leased = try(who, g, &Request{Cost: wire.CostDelivery, Key: key, Fingerprint: 1}, delivered(w.perPop)); leased {
 				if who.at.After(begin) {
 					r.delivered += float64(w.perPop) / d.Seconds()
 				}
@@ -106,14 +106,14 @@ func (w drain) run(t *testing.T, workerLimiters, producerLimiters []*Limiter, d 
 	}
 	for range w.producers {
 		var g *Limiter
-		ask := &Ask{Cost: wire.CostMessages, Key: key, Messages: w.batch, Overdraft: w.delayed, Fingerprint: dice.Uint64()}
+		req := &Request{Cost: wire.CostMessages, Key: key, Messages: w.batch, Overdraft: w.delayed, Fingerprint: dice.Uint64()}
 		all = append(all, &caller{at: begin, step: func(who *caller) {
-			if ask.Delay == nil {
-				g, ask.DelayUntil = producerLimiters[dice.IntN(len(producerLimiters))], who.at.Add(c.Limits.MaxDelay())
+			if req.Delay == nil {
+				g, req.DelayUntil = producerLimiters[dice.IntN(len(producerLimiters))], who.at.Add(c.Limits.MaxDelay())
 			}
-			if r.attempts = max(r.attempts, who.attempts+1); try(who, g, ask, stored) {
+			if r.attempts = max(r.attempts, who.attempts+1); try(who, g, req, stored) {
 				r.pushed += float64(w.batch) / d.Seconds()
-				who.at, ask.Fingerprint = who.at.Add(w.pause), dice.Uint64()
+				who.at, req.Fingerprint = who.at.Add(w.pause), dice.Uint64()
 			}
 		}})
 	}
@@ -191,14 +191,14 @@ func TestProducerWithoutABacklogGetsHalfTheRate(t *testing.T) {
 	const length = 5 * time.Minute
 	for _, batch := range []int{1, 10, 50, 100} {
 		for _, pollEvery := range []time.Duration{5 * time.Millisecond, 70 * time.Millisecond, 300 * time.Millisecond} {
-			g, c, ask := gatewaysOf(t, 1)[0], clusterWith(messageRate(20, 100)), retriedPush(batch)
+			g, c, req := gatewaysOf(t, 1)[0], clusterWith(messageRate(20, 100)), retriedPush(batch)
 			var pushed, consumed int
 			producer := &caller{at: start, step: func(who *caller) {
-				if _, err := send(g, c, ask, stored, who.at); err != nil {
+				if _, err := send(g, c, req, stored, who.at); err != nil {
 					who.at = who.at.Add(err.RetryAfter)
 				} else {
 					pushed += batch
-					ask.Fingerprint++
+					req.Fingerprint++
 				}
 				who.at = who.at.Add(time.Millisecond)
 			}}

@@ -9,16 +9,16 @@ import (
 )
 
 // retriedPush returns a push whose retries the waitlist recognises.
-func retriedPush(n int) *Ask {
-	ask := push(n)
-	ask.Fingerprint = uint64(n)
-	return ask
+func retriedPush(n int) *Request {
+	req := push(n)
+	req.Fingerprint = uint64(n)
+	return req
 }
 
 // wantWait sends a request and checks its Retry-After. Zero means that it must be admitted.
-func wantWait(t *testing.T, g *Limiter, c *plans.Cluster, ask *Ask, at, want time.Duration) Report {
+func wantWait(t *testing.T, g *Limiter, c *plans.Cluster, req *Request, at, want time.Duration) Report {
 	t.Helper()
-	report, err := send(g, c, ask, stored, start.Add(at))
+	report, err := send(g, c, req, stored, start.Add(at))
 	if (err == nil) != (want == 0) || err != nil && (err.RetryAfter-want).Abs() > time.Millisecond {
 		t.Fatalf("at %v: got %#v, want a wait of %v", at, err, want)
 	}
@@ -76,7 +76,7 @@ func TestDeliveriesOfABurstAreNotTakenForABacklog(t *testing.T) {
 
 func TestConsumersLeaveTheProducersShareOfRequests(t *testing.T) {
 	eachBackend(t, func(t *testing.T, a, b *Limiter) {
-		c, ack := clusterWith(requestRate(4, 8)), &Ask{Cost: wire.CostSettle}
+		c, ack := clusterWith(requestRate(4, 8)), &Request{Cost: wire.CostSettle}
 		for range 16 {
 			wantWait(t, b, c, ack, 0, 0)
 		}

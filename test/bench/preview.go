@@ -110,10 +110,10 @@ func recordDay(ctx context.Context, r *demand.Recorder, cluster uuid.UUID) (err 
 		for range 1 + random.IntN(10) {
 			g, at := gateways[random.IntN(3)], now.Add(time.Duration(random.IntN(1e9))-ago)
 			n, size := 1+random.IntN(9), 100+random.Int64N(900)
-			g.Request(&quota.Ask{Cost: wire.CostMessages, Messages: n, LargestItem: size, BodyBytes: size * int64(n)}, "", at)
-			g.Request(&quota.Ask{Cost: wire.CostDelivery}, "", at)
+			g.Request(&quota.Request{Cost: wire.CostMessages, Messages: n, LargestItem: size, BodyBytes: size * int64(n)}, "", at)
+			g.Request(&quota.Request{Cost: wire.CostDelivery}, "", at)
 			g.Delivered(n, at)
-			g.Request(&quota.Ask{Cost: wire.CostSettle}, "", at)
+			g.Request(&quota.Request{Cost: wire.CostSettle}, "", at)
 		}
 		if ago <= uncompacted && ago%demand.FlushInterval == 0 {
 			err = r.Flush(ctx, now)

@@ -62,7 +62,7 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 		noError(t, err)
 		push := func(plan *plans.Cluster, messages int, takes time.Duration) {
 			noError(t, limiter.EnsureSeeded(ctx, plan))
-			admission, _, refusal := limiter.Admit(plan, &quota.Ask{Cost: wire.CostMessages, Messages: messages}, now)
+			admission, _, refusal := limiter.Admit(plan, &quota.Request{Cost: wire.CostMessages, Messages: messages}, now)
 			if now = now.Add(takes); refusal != nil {
 				t.Fatal(refusal)
 			}

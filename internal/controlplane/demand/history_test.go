@@ -59,9 +59,9 @@ func TestHistoryCountsDemandAsTheLimitDoes(t *testing.T) {
 	w.send(6, push(5), start)
 	w.send(3, push(5), start.Add(time.Second))
 	w.gateways[1].Request(new(push(7)), plans.LimitMessages, start)
-	w.send(4, quota.Ask{Cost: wire.CostSettle}, start)
+	w.send(4, quota.Request{Cost: wire.CostSettle}, start)
 	w.gateways[2].Delivered(8, nextHour)
-	w.send(2, quota.Ask{Cost: wire.CostRequest, KVReads: 3, KVWrites: 1}, nextHour)
+	w.send(2, quota.Request{Cost: wire.CostRequest, KVReads: 3, KVWrites: 1}, nextHour)
 	w.gateways[1].Park(start)
 	w.gateways[2].Park(start)
 	w.gateways[1].RefusedPoll(start)
@@ -119,7 +119,7 @@ func TestSuggestions(t *testing.T) {
 	for i := range 50 * 60 {
 		w.gateways[i%3].Request(new(push(1)), "", start.Add(time.Duration(i)*20*time.Millisecond))
 	}
-	w.gateways[0].Request(&quota.Ask{KVWrites: 110}, plans.LimitKVWrites, start)
+	w.gateways[0].Request(&quota.Request{KVWrites: 110}, plans.LimitKVWrites, start)
 	for range 7 {
 		w.gateways[0].RefusedPoll(start)
 	}
@@ -160,7 +160,7 @@ func (w *world) sendRandom(r *rand.Rand) {
 		for range 1 + r.IntN(500) {
 			at = at.Add(time.Duration(r.ExpFloat64() * float64(gap)))
 			gateway, n := w.gateways[r.IntN(3)], 1+r.IntN(size)
-			asks := []quota.Ask{push(n), {Cost: wire.CostDelivery}, {Cost: wire.CostSettle}, {KVReads: n}, {KVWrites: n}}
+			asks := []quota.Request{push(n), {Cost: wire.CostDelivery}, {Cost: wire.CostSettle}, {KVReads: n}, {KVWrites: n}}
 			ask := asks[r.IntN(len(asks))]
 			gateway.Request(&ask, "", at)
 			if ask.Cost == wire.CostDelivery {

@@ -9,7 +9,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-var longPoll = quota.Ask{Cost: wire.CostDelivery, Wait: true}
+var longPoll = quota.Request{Cost: wire.CostDelivery, Wait: true}
 
 func (w *world) rows() int64 {
 	return w.exec("SELECT FROM queengate.demand WHERE cluster_id = $1", w.id)

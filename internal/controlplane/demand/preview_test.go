@@ -84,13 +84,13 @@ func (w *world) preview(before, after values, now time.Time) wire.PlanImpact {
 	return append(impacts.Worse, wire.PlanImpact{})[0]
 }
 
-func (w *world) send(n int, ask quota.Ask, at time.Time) {
+func (w *world) send(n int, ask quota.Request, at time.Time) {
 	for i := range n {
 		w.gateways[i%3].Request(&ask, "", at)
 	}
 }
 
-func push(n int) quota.Ask { return quota.Ask{Cost: wire.CostMessages, Messages: n} }
+func push(n int) quota.Request { return quota.Request{Cost: wire.CostMessages, Messages: n} }
 
 func TestOnlyWorseOutcomesAreListed(t *testing.T) {
 	w := newWorld(t)

@@ -70,7 +70,7 @@ type Call struct {
 	// Unbilled keeps an admitted call out of the usage, because it only prepares another call.
 	Unbilled bool
 
-	Cost     quota.Ask     // beyond one request
+	Cost     quota.Request // beyond one request
 	MaxDelay time.Duration // how long it may wait for a rate
 	Hold     time.Duration // how long a broker may hold it
 

@@ -119,7 +119,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 
 // autoCreate creates a topic for a client that may produce, as a push creates a queue.
 func (c *conn) autoCreate(name string) (t kafkawire.Topic, code int16) {
-	call := &Call{Route: kafkawire.AutoCreateTopic, Target: name, Cost: quota.Ask{Pairs: []quota.Pair{{Queue: name}}}}
+	call := &Call{Route: kafkawire.AutoCreateTopic, Target: name, Cost: quota.Request{Pairs: []quota.Pair{{Queue: name}}}}
 	switch r := c.doJSON(call, kafkawire.TopicChange{Queue: name, Partitions: defaultPartitions}, &t); {
 	case r == nil:
 		t.Partitions = max(t.Partitions, defaultPartitions) // a broker that could not read the new topic returns no details

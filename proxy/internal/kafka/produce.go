@@ -271,7 +271,7 @@ type encoder struct {
 	session Session
 	limit   int
 	body    *capacity.Buffer
-	cost    quota.Ask
+	cost    quota.Request
 
 	record  kmsg.Record
 	scratch []byte
@@ -282,7 +282,7 @@ func (e *encoder) encode(batches []*batch, limit int) (err *wire.Error) {
 	for _, b := range batches {
 		size, compressed = size+len(b.Records), compressed || b.Attributes&codecBits != codecNone
 	}
-	e.limit, e.cost = limit, quota.Ask{Overdraft: true}
+	e.limit, e.cost = limit, quota.Request{Overdraft: true}
 	work := func() {
 		if e.body = e.session.NewBuffer(min(2*size, limit)); e.body == nil {
 			err = errNoMemory
