@@ -146,7 +146,7 @@ func (g tickPusher) serveTick(ctx *fasthttp.RequestCtx, c *clientConn, body []by
 	defer g.recoverPanic(ctx, c, nil)
 	quotaReq, bodyErr := measure(&c.ex, body)
 	quotaReq.BodyBytes = int64(len(body))
-	stateErr := quota.AskLife(c.ex.cluster.Status, wire.FlowPush)
+	stateErr := quota.CheckState(c.ex.cluster.Status, wire.FlowPush)
 	if e := cmp.Or(stateErr, bodyErr); e != nil {
 		g.refuse(ctx, c, e)
 		return

@@ -25,7 +25,7 @@ func (g *Gateway) checkRequestRate(ex *exchange) (e *wire.Error) {
 	if ex.hasScopedToken() {
 		return ex.load.ScopedTokens.Take(ex.start)
 	}
-	ex.report, e = g.limiter.AskHead(ex.cluster, ex.principal.Key, costBeforeBody(ex.route), ex.start)
+	ex.report, e = g.limiter.CheckRequestRate(ex.cluster, ex.principal.Key, costBeforeBody(ex.route), ex.start)
 	if e != nil {
 		span := ex.span.Child(spanAdmission, tracing.Internal)
 		endAdmission(span, &ex.report, e)
@@ -197,7 +197,7 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	}
 	if joinsWaitlist {
 		quotaReq := quota.Request{Cost: costBeforeBody(ex.route), Key: ex.principal.Key, Fingerprint: fingerprint(ctx, ex, body)}
-		g.limiter.HeadRefused(ex.cluster, &quotaReq, &ex.report, e, time.Now())
+		g.limiter.RefusedBeforeBody(ex.cluster, &quotaReq, &ex.report, e, time.Now())
 	}
 	return e
 }

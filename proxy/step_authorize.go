@@ -28,7 +28,7 @@ func (ex *exchange) authorize(snap *plans.Snapshot, p *auth.Principal, cluster *
 
 // checkCluster checks a route against the cluster's state and its plan's features.
 func checkCluster(cluster *plans.Cluster, route *wire.Route) *wire.Error {
-	if e := quota.AskLife(cluster.Status, route.Flow()); e != nil {
+	if e := quota.CheckState(cluster.Status, route.Flow()); e != nil {
 		return e
 	}
 	feature := route.Gate()
@@ -41,7 +41,7 @@ func checkCluster(cluster *plans.Cluster, route *wire.Route) *wire.Error {
 // authorizeBody is authorize for the operations that the scanner found in the body.
 func authorizeBody(cache Cache, ex *exchange) *wire.Error {
 	for _, r := range ex.requirements {
-		if e := quota.AskLife(ex.cluster.Status, r.flow); e != nil {
+		if e := quota.CheckState(ex.cluster.Status, r.flow); e != nil {
 			return e
 		}
 		if e := checkBodyFeature(ex.cluster, r); e != nil {

@@ -188,7 +188,7 @@ func TestOutcomesOfABrokersDeath(t *testing.T) {
 			if c.push.outcome == "none" {
 				left = 10
 			}
-			report, e := w.gateway.Limiter().AskHead(w.cluster, nil, wire.CostRequest, time.Now())
+			report, e := w.gateway.Limiter().CheckRequestRate(w.cluster, nil, wire.CostRequest, time.Now())
 			if e != nil {
 				t.Fatal(e)
 			}

@@ -31,11 +31,11 @@ func benchLimiter(b *testing.B, options ...Option) (*Limiter, *plans.Cluster) {
 	return g, c
 }
 
-func BenchmarkAskHead(b *testing.B) {
+func BenchmarkCheckRequestRate(b *testing.B) {
 	g, c := benchLimiter(b)
 	now := time.Now()
 	for b.Loop() {
-		if _, err := g.AskHead(c, nil, wire.CostMessages, now); err != nil {
+		if _, err := g.CheckRequestRate(c, nil, wire.CostMessages, now); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -60,7 +60,7 @@ func BenchmarkPush(b *testing.B) {
 		if err := g.EnsureSeeded(b.Context(), c); err != nil {
 			b.Fatal(err)
 		}
-		if _, err := g.AskHead(c, nil, wire.CostMessages, now); err != nil {
+		if _, err := g.CheckRequestRate(c, nil, wire.CostMessages, now); err != nil {
 			b.Fatal(err)
 		}
 		a, _, err := g.Admit(c, req, now)
@@ -84,7 +84,7 @@ func BenchmarkWaitingPop(b *testing.B) {
 	}
 }
 
-func BenchmarkRefusedHead(b *testing.B) {
+func BenchmarkRefusedBeforeBody(b *testing.B) {
 	g, c := benchLimiter(b)
 	c = edited(c, requestRate(1, 1))
 	now := time.Now()
@@ -92,7 +92,7 @@ func BenchmarkRefusedHead(b *testing.B) {
 		b.Fatal(err)
 	}
 	for b.Loop() {
-		if _, err := g.AskHead(c, nil, wire.CostRequest, now); err == nil {
+		if _, err := g.CheckRequestRate(c, nil, wire.CostRequest, now); err == nil {
 			b.Fatal("admitted")
 		}
 	}

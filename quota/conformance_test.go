@@ -18,7 +18,7 @@ import (
 
 // ledgerUnderTest is what every ledger must do. The suite below knows nothing else of a ledger.
 type ledgerUnderTest interface {
-	AskHead(*plans.Cluster, *plans.Key, wire.Cost, time.Time) (Report, *wire.Error)
+	CheckRequestRate(*plans.Cluster, *plans.Key, wire.Cost, time.Time) (Report, *wire.Error)
 	Admit(*plans.Cluster, *Request, time.Time) (*Admission, Report, *wire.Error)
 	Settle(*Admission, Outcome, time.Time)
 	Refund(*Admission, time.Time)
@@ -569,12 +569,12 @@ func TestAcksGoIntoDebtAndAreRefusedOnlyBelow(t *testing.T) {
 		c := clusterWith(requestRate(10, 20))
 		ack := &Request{Cost: wire.CostSettle}
 		for i := range 40 {
-			if _, err := g.AskHead(c, nil, wire.CostSettle, start); err != nil {
+			if _, err := g.CheckRequestRate(c, nil, wire.CostSettle, start); err != nil {
 				t.Fatalf("ack %d: %v", i, err)
 			}
 			admit(t, g, c, ack, start)
 		}
-		head, _ := g.AskHead(c, nil, wire.CostSettle, start)
+		head, _ := g.CheckRequestRate(c, nil, wire.CostSettle, start)
 		err := refused(t, g, c, ack, start, wire.RateLimited, plans.LimitRequests)
 		if head.Name != plans.LimitRequests || err.RetryAfter > 200*time.Millisecond {
 			t.Fatalf("head %+v, wait %v", head, err.RetryAfter)

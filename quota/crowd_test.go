@@ -46,7 +46,7 @@ func TestConcurrentClientsAreAdmittedWithinTenAttempts(t *testing.T) {
 					all = append(all, &caller{at: start, step: func(who *caller) {
 						who.attempts++
 						now := who.at
-						_, err := g.AskHead(c, nil, test.req.Cost, now)
+						_, err := g.CheckRequestRate(c, nil, test.req.Cost, now)
 						if err == nil {
 							_, _, err = g.Admit(c, test.req, now)
 						}
@@ -99,7 +99,7 @@ func TestConsumersAtThreeTimesTheRateNeverLoseAnAck(t *testing.T) {
 				if holding {
 					cost = wire.CostSettle
 				}
-				_, err := g.AskHead(c, nil, cost, now)
+				_, err := g.CheckRequestRate(c, nil, cost, now)
 				var a *Admission
 				if err == nil {
 					a, _, err = g.Admit(c, &Request{Cost: cost}, now)

@@ -10,7 +10,7 @@
 //
 // # A request
 //
-//	AskHead → read the body → EnsureSeeded (push, configure) → Admit → forward → Settle, or Refund if it was never sent
+//	CheckRequestRate → read the body → EnsureSeeded (push, configure) → Admit → forward → Settle, or Refund if it was never sent
 //
 // Pass every refusal to DelayRefusal. A refusal on queues or partitions may be stale: if Recount returns true,
 // call Admit once more. Report a deleted queue with QueueDeleted, a broker's 403 quota_exceeded with Resync, storage

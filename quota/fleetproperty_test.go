@@ -136,7 +136,7 @@ func (r *fleetRun) ask(g *Limiter) {
 	}
 	began := time.Now()
 	defer func() { r.waits = max(r.waits, time.Since(began)) }()
-	if _, err := g.AskHead(r.cluster, nil, req.Cost, r.now); err != nil {
+	if _, err := g.CheckRequestRate(r.cluster, nil, req.Cost, r.now); err != nil {
 		return
 	}
 	a, _, err := g.Admit(r.cluster, req, r.now)
@@ -320,7 +320,7 @@ func TestConcurrentClientsOfAFleetAreAdmittedWithinTenAttempts(t *testing.T) {
 			all = append(all, &caller{at: start, step: func(who *caller) {
 				g := r.limiters[(i+7*who.attempts)%len(r.limiters)]
 				who.attempts++
-				_, err := g.AskHead(c, nil, wire.CostDelivery, who.at)
+				_, err := g.CheckRequestRate(c, nil, wire.CostDelivery, who.at)
 				if err == nil {
 					_, _, err = g.Admit(c, pop(), who.at)
 				}

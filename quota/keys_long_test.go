@@ -32,7 +32,7 @@ func TestAGreedyKeyLeavesItsSiblingsTheRest(t *testing.T) {
 					who = sibling
 				}
 				g := r.limiters[r.random.IntN(len(r.limiters))]
-				if _, err := g.AskHead(r.cluster, who, wire.CostDelivery, r.now); err != nil {
+				if _, err := g.CheckRequestRate(r.cluster, who, wire.CostDelivery, r.now); err != nil {
 					continue
 				}
 				a, _, err := g.Admit(r.cluster, by(who, pop()), r.now)

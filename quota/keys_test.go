@@ -56,7 +56,7 @@ func TestARefusedKeyNeverDrainsItsSiblings(t *testing.T) {
 		}
 		for range 100 {
 			refused(t, g, c, by(greedy, push(2)), start, wire.RateLimited, plans.LimitKeyRequests)
-			if _, err := g.AskHead(c, greedy, wire.CostMessages, start); err == nil || limitOf(err) != plans.LimitKeyRequests {
+			if _, err := g.CheckRequestRate(c, greedy, wire.CostMessages, start); err == nil || limitOf(err) != plans.LimitKeyRequests {
 				t.Fatalf("the head of a key that is over: %v", err)
 			}
 		}
@@ -196,7 +196,7 @@ func TestAcksGoIntoTheKeysDebt(t *testing.T) {
 		c := clusterWith(requestRate(1000, 2000))
 		key := keyWith(keyRequests(10, 20))
 		for range 40 {
-			if _, err := g.AskHead(c, key, wire.CostSettle, start); err != nil {
+			if _, err := g.CheckRequestRate(c, key, wire.CostSettle, start); err != nil {
 				t.Fatal(err)
 			}
 			admit(t, g, c, by(key, &Request{Cost: wire.CostSettle}), start)

@@ -12,9 +12,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// wantLife is the table of docs/reference/limits.md: what is answered in a state, by direction. A star marks what is
+// wantByState is the table of docs/reference/limits.md: what is answered in a state, by direction. A star marks what is
 // decided with the plan, once the body is known.
-const wantLife = `
+const wantByState = `
 | State | push | mixed | write | out | read | remove |
 |---|---|---|---|---|---|---|
 | active | | | | | | |
@@ -25,11 +25,11 @@ const wantLife = `
 | deleting | cluster_suspended | cluster_suspended | cluster_suspended | cluster_suspended | cluster_suspended | cluster_suspended |
 `
 
-// cellsOf reads the rows of wantLife.
+// cellsOf reads the rows of wantByState.
 func cellsOf(t *testing.T) map[plans.Status]map[wire.Flow]string {
 	t.Helper()
 	table := map[plans.Status]map[wire.Flow]string{}
-	for _, line := range strings.Split(strings.TrimSpace(wantLife), "\n")[2:] {
+	for _, line := range strings.Split(strings.TrimSpace(wantByState), "\n")[2:] {
 		cells := strings.Split(strings.Trim(line, "|"), "|")
 		s := plans.ParseStatus(strings.TrimSpace(cells[0]))
 		if s.String() != strings.TrimSpace(cells[0]) || len(cells) != 1+len(wire.Flows) {
@@ -56,7 +56,7 @@ func TestLifecycleStatesAllowOperations(t *testing.T) {
 				t.Fatalf("%s, %s is not in the table", s, f)
 			}
 			code, late := strings.CutSuffix(want, "*")
-			head := AskLife(s, f)
+			head := CheckState(s, f)
 			if late {
 				if head != nil {
 					t.Errorf("%s, %s: refused at the head with %s", s, f, head.Code)
@@ -121,10 +121,10 @@ func TestStatesAreOrderedByWhatTheyRefuse(t *testing.T) {
 func TestAnUnknownStateOrDirectionIsClosed(t *testing.T) {
 	t.Parallel()
 	for name, e := range map[string]*wire.Error{
-		"a state":     AskLife(plans.Status(200), wire.FlowRead),
-		"a direction": AskLife(plans.Active, wire.Flow(200)),
-		"no client's": AskLife(plans.Active, wire.FlowNone),
-		"a word":      AskLife(plans.ParseStatus("hibernating"), wire.FlowRead),
+		"a state":     CheckState(plans.Status(200), wire.FlowRead),
+		"a direction": CheckState(plans.Active, wire.Flow(200)),
+		"no client's": CheckState(plans.Active, wire.FlowNone),
+		"a word":      CheckState(plans.ParseStatus("hibernating"), wire.FlowRead),
 	} {
 		if e == nil || e.Code != wire.ClusterSuspended {
 			t.Errorf("%s that is not known: %v", name, e)
@@ -139,7 +139,7 @@ func TestThePageShowsTheTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(text), strings.TrimSpace(wantLife)) {
-		t.Errorf("docs/reference/limits.md does not contain the table\n%s", wantLife)
+	if !strings.Contains(string(text), strings.TrimSpace(wantByState)) {
+		t.Errorf("docs/reference/limits.md does not contain the table\n%s", wantByState)
 	}
 }

@@ -94,10 +94,10 @@ func newName() string {
 	return strconv.FormatUint(random|1<<50, 10)
 }
 
-// AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes nothing.
+// CheckRequestRate checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes nothing.
 //
 // It returns RateLimited, or QuotaExceeded for a rate of zero. CostMixed is checked like an ack; pass Admit the real cost.
-func (g *Limiter) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
+func (g *Limiter) CheckRequestRate(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
 	t := g.at(now)
 	l := g.open(c, t)
 	defer l.mu.Unlock()

@@ -138,7 +138,7 @@ func TestRefusalsBeyondTheBudgetAreDelayed(t *testing.T) {
 	if got := g.Status(t.Context(), c, start).Limits[limitRefusals].Refused.Count; got != 5 {
 		t.Errorf("%d delayed refusals are counted, want 5", got)
 	}
-	if _, err := g.AskHead(c, nil, wire.CostMessages, start); err != nil {
+	if _, err := g.CheckRequestRate(c, nil, wire.CostMessages, start); err != nil {
 		t.Errorf("a request within the plan is refused: %v", err)
 	}
 	if delay := g.DelayRefusal(clusterWith(nil), 1, time.Hour, start); delay != 0 {
@@ -154,17 +154,17 @@ func TestHeaderCheckTakesNoTokens(t *testing.T) {
 	g := testLimiter()
 	c := clusterWith(requestRate(1, 1))
 	for range 100 {
-		if report, err := g.AskHead(c, nil, wire.CostRequest, start); err != nil || report.Remaining != 1 {
+		if report, err := g.CheckRequestRate(c, nil, wire.CostRequest, start); err != nil || report.Remaining != 1 {
 			t.Fatalf("%+v, %v", report, err)
 		}
 	}
 	admit(t, g, c, pop(), start)
-	report, err := g.AskHead(c, nil, wire.CostRequest, start)
+	report, err := g.CheckRequestRate(c, nil, wire.CostRequest, start)
 	if err == nil || err.RetryAfter != time.Second || report.Reset != time.Second || err.RetryAfterSeconds() != 1 {
 		t.Fatalf("%+v, %v", report, err)
 	}
 	// The next is told a later time, and the head of a plan edit or a refund is asked anew.
-	if _, err = g.AskHead(c, nil, wire.CostRequest, start); err == nil || err.RetryAfter != 2*time.Second {
+	if _, err = g.CheckRequestRate(c, nil, wire.CostRequest, start); err == nil || err.RetryAfter != 2*time.Second {
 		t.Fatalf("%v", err)
 	}
 }
@@ -401,7 +401,7 @@ func TestConcurrentUse(t *testing.T) {
 					t.Error(err)
 				}
 				cost := wire.Cost(random.IntN(5))
-				if _, err := g.AskHead(c, nil, cost, now); err != nil {
+				if _, err := g.CheckRequestRate(c, nil, cost, now); err != nil {
 					continue
 				}
 				req := probe(cost)

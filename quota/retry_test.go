@@ -30,9 +30,9 @@ func send(g *Limiter, c *plans.Cluster, req *Request, o Outcome, now time.Time) 
 	if g.fleet() != nil {
 		defer heard(g)
 	}
-	report, err := g.AskHead(c, req.Key, req.Cost, now)
+	report, err := g.CheckRequestRate(c, req.Key, req.Cost, now)
 	if err != nil {
-		g.HeadRefused(c, &Request{Cost: req.Cost, Key: req.Key, Fingerprint: req.Fingerprint}, &report, err, now)
+		g.RefusedBeforeBody(c, &Request{Cost: req.Cost, Key: req.Key, Fingerprint: req.Fingerprint}, &report, err, now)
 		return report, err
 	}
 	adm, report, err := g.Admit(c, req, now)

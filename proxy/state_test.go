@@ -47,7 +47,7 @@ func TestEveryRouteInEveryState(t *testing.T) {
 	for _, s := range everyStatus {
 		for _, r := range clientRoutes() {
 			c := &plans.Cluster{ID: uuid.New(), Status: s, Features: map[string]bool{string(r.Feature()): true}}
-			if got, want := codeOf(entitledBy(everyScope, c, r)), codeOf(quota.AskLife(s, r.Flow())); got != want {
+			if got, want := codeOf(entitledBy(everyScope, c, r)), codeOf(quota.CheckState(s, r.Flow())); got != want {
 				t.Errorf("%s: %s %s is answered %q, want %q", s, r.Method, r.Pattern, got, want)
 			}
 		}
@@ -165,7 +165,7 @@ func TestStatesOverTheWire(t *testing.T) {
 			t.Parallel()
 			w := setup(t, options{contents: func(w *world) { w.cluster.Status = s }, broker: answering("1")})
 			for _, a := range asks {
-				want := codeOf(quota.AskLife(s, a.flow))
+				want := codeOf(quota.CheckState(s, a.flow))
 				if a.ins {
 					want = stores[s]
 				}
@@ -197,7 +197,7 @@ func TestAParkedPollFollowsTheState(t *testing.T) {
 			p := w.gateway.park(w.parkable(0), time.Now().Add(time.Hour))
 			defer w.gateway.parked.Remove(p)
 			w.change(func(c *plans.Cluster, _ *plans.Key) { c.Status = s })
-			if got, want := codeOf(p.Refusal()), codeOf(quota.AskLife(s, wire.FlowOut)); got != want {
+			if got, want := codeOf(p.Refusal()), codeOf(quota.CheckState(s, wire.FlowOut)); got != want {
 				t.Errorf("given up with %q, want %q", got, want)
 			}
 		})
