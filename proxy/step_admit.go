@@ -91,7 +91,7 @@ func (g *Gateway) tryAdmit(ex *exchange, quotaReq *quota.Request) (*quota.Admiss
 	span := ex.span.Child(spanAdmission, tracing.Internal)
 	mayCreate := len(quotaReq.Pairs) > 0
 	if mayCreate {
-		if err := g.limiter.EnsureSeeded(ctx, ex.cluster); err != nil {
+		if err := g.limiter.EnsureLoaded(ctx, ex.cluster); err != nil {
 			g.log.Debug("cannot load queue and partition counts", "cluster", ex.cluster.Slug, "err", err)
 		}
 	}

@@ -16,15 +16,15 @@ import (
 )
 
 func benchLimiter(b *testing.B, options ...Option) (*Limiter, *plans.Cluster) {
-	names := new(fakeSeeder)
+	names := new(fakeLister)
 	names.set(Pair{"orders", "customer-17"})
-	g := NewLimiter(slog.New(slog.DiscardHandler), append(options, WithSeeder(names))...)
+	g := NewLimiter(slog.New(slog.DiscardHandler), append(options, WithNameLister(names))...)
 	c := clusterWith(limits(requestRate(1e9, 1e9), messageRate(1e9, 1e9), func(l *plans.Limits) {
 		l.MaxQueues, l.MaxPartitionsPerQueue, l.MaxParkedPops = new(int64(10)), new(int64(100)), new(int64(1000))
 		l.MaxPayloadBytes, l.MaxBatchItems = new(int64(1<<20)), new(int64(1000))
 		l.MaxRetainedBytes, l.MonthlyMessages = new(int64(1<<60)), new(int64(1<<60))
 	}))
-	if err := g.EnsureSeeded(b.Context(), c); err != nil {
+	if err := g.EnsureLoaded(b.Context(), c); err != nil {
 		b.Fatal(err)
 	}
 	b.ReportAllocs()
@@ -57,7 +57,7 @@ func BenchmarkPush(b *testing.B) {
 	req := push(1, Pair{"orders", "customer-17"})
 	for b.Loop() {
 		now := time.Now()
-		if err := g.EnsureSeeded(b.Context(), c); err != nil {
+		if err := g.EnsureLoaded(b.Context(), c); err != nil {
 			b.Fatal(err)
 		}
 		if _, err := g.CheckRequestRate(c, nil, wire.CostMessages, now); err != nil {

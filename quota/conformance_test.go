@@ -23,32 +23,32 @@ type ledgerUnderTest interface {
 	Settle(*Admission, Outcome, time.Time)
 	Refund(*Admission, time.Time)
 	Measured(*plans.Cluster, Usage)
-	EnsureSeeded(context.Context, *plans.Cluster) error
+	EnsureLoaded(context.Context, *plans.Cluster) error
 	QueueDeleted(*plans.Cluster, string)
 	Resync(*plans.Cluster)
 }
 
 // newLedger makes a ledger of the kind under test.
-type newLedger func(testing.TB, Seeder) ledgerUnderTest
+type newLedger func(testing.TB, NameLister) ledgerUnderTest
 
 var ledgersUnderTest = map[string]newLedger{
-	"local": func(_ testing.TB, s Seeder) ledgerUnderTest {
-		return NewLimiter(slog.New(slog.DiscardHandler), WithSeeder(s))
+	"local": func(_ testing.TB, s NameLister) ledgerUnderTest {
+		return NewLimiter(slog.New(slog.DiscardHandler), WithNameLister(s))
 	},
-	"exact": func(t testing.TB, s Seeder) ledgerUnderTest {
+	"exact": func(t testing.TB, s NameLister) ledgerUnderTest {
 		return newFleetWorld(t, redistest.Options(t), false).limiter(s)
 	},
-	"leased": func(t testing.TB, s Seeder) ledgerUnderTest {
+	"leased": func(t testing.TB, s NameLister) ledgerUnderTest {
 		return newFleetWorld(t, redistest.Options(t), true).limiter(s)
 	},
 }
 
 // conform runs a test against every ledger.
-func conform(t *testing.T, test func(t *testing.T, g ledgerUnderTest, names *fakeSeeder)) {
+func conform(t *testing.T, test func(t *testing.T, g ledgerUnderTest, names *fakeLister)) {
 	t.Helper()
 	t.Parallel()
 	conformEach(t, func(t *testing.T, newLedger newLedger) {
-		names := new(fakeSeeder)
+		names := new(fakeLister)
 		test(t, newLedger(t, names), names)
 	})
 }
@@ -287,7 +287,7 @@ func probe(cost wire.Cost) *Request {
 }
 
 // provoke brings the faults about and returns the cluster and the request that meets them.
-func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost, faults ...fault,
+func provoke(t *testing.T, g ledgerUnderTest, names *fakeLister, cost wire.Cost, faults ...fault,
 ) (*plans.Cluster, *Request) {
 	t.Helper()
 	names.set(Pair{"q0", "p0"})
@@ -322,7 +322,7 @@ func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost,
 			f.cluster(c)
 		}
 	}
-	if err := g.EnsureSeeded(t.Context(), c); err != nil {
+	if err := g.EnsureLoaded(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	return c, req
@@ -334,7 +334,7 @@ func TestEveryLimitRefusesAlone(t *testing.T) {
 		for _, f := range faults {
 			for _, cost := range f.costs {
 				t.Run(fmt.Sprintf("%s/%d", f.name, cost), func(t *testing.T) {
-					names := new(fakeSeeder)
+					names := new(fakeLister)
 					g := newLedger(t, names)
 					c, req := provoke(t, g, names, cost, f)
 					err := refused(t, g, c, req, start, f.code, f.limit)
@@ -353,7 +353,7 @@ func TestEveryLimitRefusesAlone(t *testing.T) {
 }
 
 func TestNoFaultNoRefusal(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 		for cost := wire.CostRequest; cost <= wire.CostConfigure; cost++ {
 			c, req := provoke(t, g, names, cost)
 			c = edited(c, limits(requestRate(10, 20), messageRate(10, 20), func(l *plans.Limits) {
@@ -361,7 +361,7 @@ func TestNoFaultNoRefusal(t *testing.T) {
 				l.MaxBatchItems, l.MaxRetentionSeconds, l.MaxParkedPops = new(int64(3)), new(int64(30)), new(int64(1))
 				l.MaxRetainedBytes, l.MonthlyMessages = new(int64(10)), new(int64(3))
 			}))
-			if err := g.EnsureSeeded(t.Context(), c); err != nil {
+			if err := g.EnsureLoaded(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
 			admit(t, g, c, req, start)
@@ -384,7 +384,7 @@ func TestFirstRefusalInOrderWins(t *testing.T) {
 				pairs++
 				t.Run(fmt.Sprintf("%s before %s/%d", first.name, second.name, cost), func(t *testing.T) {
 					conformEach(t, func(t *testing.T, newLedger newLedger) {
-						names := new(fakeSeeder)
+						names := new(fakeLister)
 						g := newLedger(t, names)
 						// The order in which faults come about must not matter.
 						c, req := provoke(t, g, names, cost, second, first)
@@ -447,12 +447,12 @@ func TestZeroIsBlockedForEver(t *testing.T) {
 			wire.QuotaExceeded, plans.LimitMonth,
 		},
 	}
-	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 		names.set(Pair{"q0", ""})
 		for name, test := range tests {
 			t.Run(name, func(t *testing.T) {
 				c := clusterWith(test.limits)
-				if err := g.EnsureSeeded(t.Context(), c); err != nil {
+				if err := g.EnsureLoaded(t.Context(), c); err != nil {
 					t.Fatal(err)
 				}
 				err := refused(t, g, c, test.req, start, test.code, test.limit)
@@ -465,7 +465,7 @@ func TestZeroIsBlockedForEver(t *testing.T) {
 }
 
 func TestNothingIsLimitedByNil(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 		c := clusterWith(nil)
 		for cost := wire.CostRequest; cost <= wire.CostConfigure; cost++ {
 			for range 1000 {
@@ -475,14 +475,14 @@ func TestNothingIsLimitedByNil(t *testing.T) {
 				}
 			}
 		}
-		if err := g.EnsureSeeded(t.Context(), c); err != nil || names.calls() != 0 {
+		if err := g.EnsureLoaded(t.Context(), c); err != nil || names.calls() != 0 {
 			t.Fatalf("listed %d times (%v), want never", names.calls(), err)
 		}
 	})
 }
 
 func TestBatchAboveTheBurstReportsTheMaximum(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(10, 200))
 		err := refused(t, g, c, push(201), start, wire.BatchExceedsBurst, plans.LimitMessages)
 		if err.Code.Status() != 413 || err.Limit.Limit != 200 || !strings.Contains(err.Text(), "200") {
@@ -493,7 +493,7 @@ func TestBatchAboveTheBurstReportsTheMaximum(t *testing.T) {
 }
 
 func TestItemTooLargeNamesItsIndex(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(func(l *plans.Limits) { l.MaxPayloadBytes = new(int64(10)) })
 		req := push(5)
 		req.LargestItem, req.LargestIndex = 11, 4
@@ -505,13 +505,13 @@ func TestItemTooLargeNamesItsIndex(t *testing.T) {
 }
 
 func TestRefundReturnsEverything(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 		names.set()
 		c := clusterWith(limits(requestRate(1, 1), messageRate(1, 3), func(l *plans.Limits) {
 			l.MaxQueues, l.MaxPartitionsPerQueue = new(int64(1)), new(int64(1))
 			l.MaxRetainedBytes, l.MonthlyMessages = new(int64(9)), new(int64(3))
 		}))
-		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+		if err := g.EnsureLoaded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 5 {
@@ -524,7 +524,7 @@ func TestRefundReturnsEverything(t *testing.T) {
 }
 
 func TestSlotsAreFreedExactlyOnce(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
 		a := admit(t, g, c, waitingPop(start.Add(40*time.Second)), start)
 		b := admit(t, g, c, waitingPop(start.Add(20*time.Second)), start)
@@ -548,7 +548,7 @@ func TestSlotsAreFreedExactlyOnce(t *testing.T) {
 }
 
 func TestProducersWaitForDeliveryDebtAndConsumersDoNot(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(10, 20))
 		g.Settle(admit(t, g, c, pop(), start), Outcome{Delivered: 10_000}, start)
 		for range 3 {
@@ -565,7 +565,7 @@ func TestProducersWaitForDeliveryDebtAndConsumersDoNot(t *testing.T) {
 }
 
 func TestAcksGoIntoDebtAndAreRefusedOnlyBelow(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(requestRate(10, 20))
 		ack := &Request{Cost: wire.CostSettle}
 		for i := range 40 {
@@ -589,7 +589,7 @@ func TestAcksGoIntoDebtAndAreRefusedOnlyBelow(t *testing.T) {
 }
 
 func TestSingleClientIsAdmittedAfterRetryAfter(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(3, 7), messageRate(11, 50)))
 		now := start
 		for _, n := range []int{50, 1, 49, 13, 50, 50} {
@@ -622,7 +622,7 @@ func TestRetryBeforeRetryAfterIsRefused(t *testing.T) {
 		"a wait of minutes for a request":   {requestRate(0.01, 1), pop(), 1, plans.LimitRequests},
 		"a wait of minutes for the message": {messageRate(0.1, 20), push(20), 1, plans.LimitMessages},
 	}
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		for name, test := range tests {
 			t.Run(name, func(t *testing.T) {
 				c := clusterWith(test.limits)
@@ -641,7 +641,7 @@ func TestRetryBeforeRetryAfterIsRefused(t *testing.T) {
 }
 
 func TestRetryAfterCoversBothBuckets(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(1, 1), messageRate(1, 10)))
 		admit(t, g, c, push(10), start)
 		err := refused(t, g, c, push(10), start, wire.RateLimited, plans.LimitRequests)
@@ -653,7 +653,7 @@ func TestRetryAfterCoversBothBuckets(t *testing.T) {
 }
 
 func TestPlanEditsKeepBalances(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		small := clusterWith(messageRate(10, 20))
 		admit(t, g, small, push(20), start)
 		big := edited(small, messageRate(1000, 2000))
@@ -667,7 +667,7 @@ func TestPlanEditsKeepBalances(t *testing.T) {
 }
 
 func TestDebtIsForgivenDownToWhatASmallerPlanAllows(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(100, 200), messageRate(100, 200)))
 		for range 400 {
 			admit(t, g, c, &Request{Cost: wire.CostSettle}, start)

@@ -15,7 +15,7 @@ func continuedPoll(key *plans.Key) *Request {
 }
 
 func TestAContinuedPollTakesASlotButNoRequest(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(0.001, 1), func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) }))
 		key := keyWith(keyRequests(0.001, 1))
 		admit(t, g, c, continuedPoll(key), start)
@@ -29,7 +29,7 @@ func TestAContinuedPollTakesASlotButNoRequest(t *testing.T) {
 }
 
 func TestARefundedContinuedPollReturnsNoRequest(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(requestRate(0.001, 1))
 		admit(t, g, c, pop(), start)
 		g.Refund(admit(t, g, c, continuedPoll(nil), start), start)

@@ -86,7 +86,7 @@ func hashed(i int) float64 {
 }
 
 func TestConsumersAtThreeTimesTheRateNeverLoseAnAck(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(10, 20), messageRate(50, 100)))
 		pops, acks, popRefusals := 0, 0, 0
 		var all crowd

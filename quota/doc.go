@@ -10,7 +10,7 @@
 //
 // # A request
 //
-//	CheckRequestRate → read the body → EnsureSeeded (push, configure) → Admit → forward → Settle, or Refund if it was never sent
+//	CheckRequestRate → read the body → EnsureLoaded (push, configure) → Admit → forward → Settle, or Refund if it was never sent
 //
 // Pass every refusal to DelayRefusal. A refusal on queues or partitions may be stale: if Recount returns true,
 // call Admit once more. Report a deleted queue with QueueDeleted, a broker's 403 quota_exceeded with Resync, storage
@@ -38,7 +38,7 @@
 //   - Balances are kept in this process or, WithFleet, in Redis (redis_*.go over internal/decide and internal/redispipe).
 //     backend.go lists the steps of a request that differ between the two. Both run the same rules, so errors and waits are
 //     identical. While Redis is unavailable, a gateway is in degraded mode and enforces its 1/N share of each plan.
-//   - seed.go loads the names, storage and monthly usage that a cluster already has.
+//   - load.go loads the names, storage and monthly usage that a cluster already has.
 //   - internal/limit has the arithmetic of buckets and counts, internal/waitlist that of retries, and internal/monthly
 //     saves monthly usage.
 //
@@ -61,6 +61,6 @@
 //
 // The monthly quota follows the tenant's time zone. It counts stored messages and, if the plan says so, first deliveries.
 //
-// Everything is safe for concurrent use. EnsureSeeded and Recount do I/O. Admit may wait for Redis and, if Redis has lost
+// Everything is safe for concurrent use. EnsureLoaded and Recount do I/O. Admit may wait for Redis and, if Redis has lost
 // storage or monthly usage, once for its reload.
 package quota

@@ -11,7 +11,7 @@ import (
 )
 
 func TestARaisedRateCountsFromTheEdit(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c, keyID := clusterWith(nil), uuid.New()
 		var key *plans.Key
 		setRate := func(rate float64) {

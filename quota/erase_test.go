@@ -18,7 +18,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 	t.Parallel()
 	options := redistest.Options(t)
 	w := newFleetWorld(t, options, false)
-	g := w.limiter(new(fakeSeeder))
+	g := w.limiter(new(fakeLister))
 	client := redis.NewClient(options)
 	defer client.Close()
 	dump := func(c *plans.Cluster) map[string]string {
@@ -45,7 +45,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 			l.MaxQueues, l.MaxPartitionsPerQueue, l.MaxParkedPops = new(int64(9)), new(int64(9)), new(int64(9))
 		})
 		clusters = append(clusters, c)
-		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+		if err := g.EnsureLoaded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 		for _, req := range []*Request{

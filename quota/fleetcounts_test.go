@@ -15,10 +15,10 @@ import (
 )
 
 // pairOfLimiters is two gateways over one Redis and one broker's listing.
-func pairOfLimiters(t *testing.T, pairs ...Pair) (a, b *Limiter, names *fakeSeeder) {
+func pairOfLimiters(t *testing.T, pairs ...Pair) (a, b *Limiter, names *fakeLister) {
 	t.Helper()
 	w := newFleetWorld(t, redistest.Options(t), true)
-	names = new(fakeSeeder)
+	names = new(fakeLister)
 	names.set(pairs...)
 	return w.limiter(names), w.limiter(names), names
 }
@@ -125,10 +125,10 @@ func TestPollsParkedDuringAnOutageCountAfterwards(t *testing.T) {
 	admit(t, b, c, waitingPop(start.Add(time.Hour)), start)
 }
 
-func seedAll(t *testing.T, c *plans.Cluster, limiters ...*Limiter) {
+func loadAll(t *testing.T, c *plans.Cluster, limiters ...*Limiter) {
 	t.Helper()
 	for _, g := range limiters {
-		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+		if err := g.EnsureLoaded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -139,7 +139,7 @@ func TestNamesAreSharedByTheFleet(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t, Pair{"q0", "p0"})
 	c := clusterWith(counted(2, 2))
-	seedAll(t, c, a, b)
+	loadAll(t, c, a, b)
 	held := admit(t, a, c, push(1, Pair{"q1", "p"}), start)
 	refused(t, b, c, push(1, Pair{"q2", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 	admit(t, b, c, push(1, Pair{"q1", "p"}), start) // the same one is no other
@@ -156,7 +156,7 @@ func TestADeletionFreesForTheFleet(t *testing.T) {
 	t.Parallel()
 	a, b, names := pairOfLimiters(t, Pair{"q0", "p0"}, Pair{"q1", "p0"})
 	c := clusterWith(counted(2, 1))
-	seedAll(t, c, a, b)
+	loadAll(t, c, a, b)
 	refused(t, b, c, push(1, Pair{"q2", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 	names.set(Pair{"q1", "p0"})
 	a.QueueDeleted(c, "q0")
@@ -172,7 +172,7 @@ func TestReservationsOfADeadGatewayExpire(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(counted(1, 5))
-	seedAll(t, c, a, b)
+	loadAll(t, c, a, b)
 	admit(t, a, c, push(1, Pair{"q1", "p"}), start)
 	refused(t, b, c, push(1, Pair{"q2", "p"}), start.Add(59*time.Second), wire.QuotaExceeded, plans.LimitQueues)
 	admit(t, b, c, push(1, Pair{"q2", "p"}), start.Add(61*time.Second))
@@ -183,17 +183,17 @@ func TestCountsThatRedisLostAreNotFree(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	w := newFleetWorld(t, server.Options(), false)
-	names := new(fakeSeeder)
+	names := new(fakeLister)
 	names.set(Pair{"q0", ""}, Pair{"q1", ""})
 	clock := start
 	a := w.limiter(names, WithClock(func() time.Time { return clock }))
 	c := clusterWith(counted(2, 2))
-	seedAll(t, c, a)
+	loadAll(t, c, a)
 	server.Do("FLUSHALL")
 	refused(t, a, c, push(1, Pair{"q2", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 	clock = clock.Add(2 * time.Second)
 	before := names.calls()
-	seedAll(t, c, a)
+	loadAll(t, c, a)
 	if names.calls() != before+1 {
 		t.Fatal("the counts were not listed anew")
 	}
@@ -206,7 +206,7 @@ func TestABatchWithThousandsOfNewNames(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(limits(counted(40, 100), messageRate(1e6, 1e6)))
-	seedAll(t, c, a, b)
+	loadAll(t, c, a, b)
 	many := func(queues, partitions int) *Request {
 		var pairs []Pair
 		for q := range queues {
@@ -242,11 +242,11 @@ func TestListingCorrectsNamesInRedis(t *testing.T) {
 	t.Parallel()
 	a, b, names := pairOfLimiters(t, Pair{"gone", "p"}, Pair{"q", "gone"}, Pair{"q", "here"})
 	c := clusterWith(limits(counted(2, 2), requestRate(100, 100)))
-	seedAll(t, c, a)
+	loadAll(t, c, a)
 	refused(t, a, c, push(1, Pair{"new", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 	admit(t, a, c, pop(), start.Add(time.Second)) // the clock of the test goes on
 	names.set(Pair{"q", "here"})
-	seedAll(t, c, b)
+	loadAll(t, c, b)
 	b.Settle(admit(t, b, c, push(2, Pair{"new", "1"}, Pair{"q", "2"}), start.Add(time.Second)), Outcome{Stored: true}, start.Add(time.Second))
 	heard(b)
 	refused(t, b, c, push(1, Pair{"more", ""}), start.Add(time.Second), wire.QuotaExceeded, plans.LimitQueues)
@@ -259,9 +259,9 @@ func TestABatchWithThousandsOfNewNamesDoesNotBlockRedis(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	w := newFleetWorld(t, server.Options(), true)
-	g := w.limiter(new(fakeSeeder))
+	g := w.limiter(new(fakeLister))
 	c := clusterWith(counted(40, 5000))
-	seedAll(t, c, g)
+	loadAll(t, c, g)
 	server.Do("CONFIG", "SET", "slowlog-log-slower-than", "0")
 	server.Do("CONFIG", "SET", "slowlog-max-len", "100000") // what scripts call stands there too
 	var pairs []Pair

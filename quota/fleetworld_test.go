@@ -38,10 +38,10 @@ func newFleetWorld(t testing.TB, o *redis.Options, leases bool) *fleetWorld {
 }
 
 // limiter makes one more gateway. It does not run: the test beats and tends.
-func (w *fleetWorld) limiter(s Seeder, options ...Option) *Limiter {
+func (w *fleetWorld) limiter(s NameLister, options ...Option) *Limiter {
 	w.t.Helper()
 	options = append([]Option{
-		WithSeeder(s),
+		WithNameLister(s),
 		WithFleet(FleetOptions{
 			Redis: w.redis, Leases: w.leases, Prefix: w.prefix, Budget: w.budget, Size: w.size, Known: w.known, Remember: w.remember,
 			Absences: w.absences,

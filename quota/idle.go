@@ -11,7 +11,7 @@ import (
 // Idle partitions do not count against the plan. Only brokers see a partition become idle or busy, so the limiter subtracts
 // their last count. It may then admit too much, which the broker refuses.
 
-// idleCounter is a Seeder that can also count the idle partitions of the queues with more than over partitions.
+// idleCounter is a NameLister that can also count the idle partitions of the queues with more than over partitions.
 type idleCounter interface {
 	IdlePartitions(ctx context.Context, c *plans.Cluster, over int64) (map[string]int64, error)
 }

@@ -48,7 +48,7 @@ func by(k *plans.Key, a *Request) *Request {
 
 // A key that is refused takes nothing of its siblings: neither tokens nor places in their lines.
 func TestARefusedKeyNeverDrainsItsSiblings(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(10, 20), messageRate(10, 40)))
 		greedy, sibling := keyWith(keyRequests(1, 2), keyMessages(1, 4)), keyWith()
 		for range 2 {
@@ -76,7 +76,7 @@ func TestARefusedKeyNeverDrainsItsSiblings(t *testing.T) {
 
 // A key and the twin it was rotated to have their limits together, not each.
 func TestRotatedKeySharesLimitsWithItsReplacement(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(100, 200), messageRate(100, 200)))
 		old := keyWith(keyRequests(1, 4), keyMessages(1, 5))
 		twin := editedKey(old, keyRequests(1, 4), keyMessages(1, 5)) // the snapshot has limits of its own for each
@@ -96,7 +96,7 @@ func TestRotatedKeySharesLimitsWithItsReplacement(t *testing.T) {
 
 // All or nothing across both: what the cluster refuses costs the key nothing.
 func TestClusterRefusalCostsTheKeyNothing(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(1, 5))
 		key := keyWith(keyRequests(0.001, 1), keyMessages(0.001, 5))
 		admit(t, g, c, push(5), start)
@@ -110,7 +110,7 @@ func TestClusterRefusalCostsTheKeyNothing(t *testing.T) {
 }
 
 func TestARefundReturnsWhatTheKeyGave(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(requestRate(1, 1), messageRate(1, 3)))
 		key := keyWith(keyRequests(1, 1), keyMessages(1, 3))
 		for range 5 {
@@ -159,7 +159,7 @@ func TestSingleKeyIsAdmittedAfterRetryAfter(t *testing.T) {
 			plans.LimitRequests, 4 * time.Second,
 		},
 	}
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		for name, test := range tests {
 			t.Run(name, func(t *testing.T) {
 				c, key := clusterWith(test.plan), keyWith(test.key...)
@@ -179,7 +179,7 @@ func TestSingleKeyIsAdmittedAfterRetryAfter(t *testing.T) {
 
 // A batch that no time lets in under the key's burst is refused for good, and named with the key's number.
 func TestABatchAboveTheKeysBurst(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(1000, 2000))
 		key := keyWith(keyMessages(10, 20))
 		err := refused(t, g, c, by(key, push(21)), start, wire.BatchExceedsBurst, plans.LimitKeyMessages)
@@ -192,7 +192,7 @@ func TestABatchAboveTheKeysBurst(t *testing.T) {
 
 // Acks of a key go into its debt like those of a cluster into the cluster's.
 func TestAcksGoIntoTheKeysDebt(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(requestRate(1000, 2000))
 		key := keyWith(keyRequests(10, 20))
 		for range 40 {
@@ -214,7 +214,7 @@ func TestAcksGoIntoTheKeysDebt(t *testing.T) {
 
 // What the key's holder is delivered counts for the cluster alone.
 func TestDeliveriesCostTheClusterAndNotTheKey(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(1000, 2000))
 		key := keyWith(keyMessages(1, 5))
 		g.Settle(admit(t, g, c, by(key, pop()), start), Outcome{Delivered: 1000}, start)
@@ -225,7 +225,7 @@ func TestDeliveriesCostTheClusterAndNotTheKey(t *testing.T) {
 
 // Limits of a key change live; balances are kept, and a limit that is lifted lets everything through.
 func TestEditsOfAKeyAreLive(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(requestRate(1000, 2000))
 		key := keyWith(keyRequests(10, 20))
 		for range 20 {
@@ -253,7 +253,7 @@ func TestEditsOfAKeyAreLive(t *testing.T) {
 
 // Limits of keys have modes of their own, which the plan or the cluster sets.
 func TestLimitsOfKeysInShadowMode(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		mode := func(m plans.Mode) func(*plans.Limits) {
 			return func(l *plans.Limits) { l.Modes = map[string]plans.Mode{plans.LimitKeyRequests: m} }
 		}
@@ -317,7 +317,7 @@ func TestKeyHasItsShareInDegradedMode(t *testing.T) {
 
 // A key that has been silent for long is forgotten, and one in debt is not.
 func TestSilentKeysAreForgotten(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		limiter := g.(*Limiter)
 		c := clusterWith(requestRate(1000, 2000))
 		quick, slow := keyWith(keyRequests(10, 20)), keyWith(keyRequests(0.001, 20))

@@ -21,9 +21,9 @@ func counted(queues, partitions int64) func(*plans.Limits) {
 	return func(l *plans.Limits) { l.MaxQueues, l.MaxPartitionsPerQueue = &queues, &partitions }
 }
 
-func seeded(t *testing.T, g ledgerUnderTest, c *plans.Cluster) *plans.Cluster {
+func loaded(t *testing.T, g ledgerUnderTest, c *plans.Cluster) *plans.Cluster {
 	t.Helper()
-	if err := g.EnsureSeeded(t.Context(), c); err != nil {
+	if err := g.EnsureLoaded(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -32,9 +32,9 @@ func seeded(t *testing.T, g ledgerUnderTest, c *plans.Cluster) *plans.Cluster {
 var stored = Outcome{Stored: true}
 
 func TestNames(t *testing.T) {
-	tests := map[string]func(t *testing.T, g ledgerUnderTest, names *fakeSeeder){
-		"an allowance of N gives exactly N named partitions beside Default": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(1, 3)))
+	tests := map[string]func(t *testing.T, g ledgerUnderTest, names *fakeLister){
+		"an allowance of N gives exactly N named partitions beside Default": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(1, 3)))
 			g.Settle(admit(t, g, c, &Request{Cost: wire.CostConfigure, Pairs: []Pair{{Queue: "q"}}}, start), stored, start)
 			for _, p := range []string{"Default", "a", "b", "c"} {
 				g.Settle(admit(t, g, c, push(1, Pair{"q", p}), start), stored, start)
@@ -44,26 +44,26 @@ func TestNames(t *testing.T) {
 				g.Settle(admit(t, g, c, push(1, Pair{"q", p}), start), stored, start)
 			}
 		},
-		"the pairs of a batch are checked together and refused whole": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(2, 2)))
+		"the pairs of a batch are checked together and refused whole": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(2, 2)))
 			refused(t, g, c, push(3, Pair{"a", "1"}, Pair{"b", "1"}, Pair{"c", "1"}), start, wire.QuotaExceeded, plans.LimitQueues)
 			refused(t, g, c, push(3, Pair{"a", "1"}, Pair{"a", "2"}, Pair{"a", "3"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 			admit(t, g, c, push(4, Pair{"a", "1"}, Pair{"b", "1"}, Pair{"a", "2"}, Pair{"b", "2"}), start)
 		},
-		"pairs may repeat": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(1, 1)))
+		"pairs may repeat": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(1, 1)))
 			admit(t, g, c, push(4, Pair{"a", "1"}, Pair{"a", "1"}, Pair{"a", ""}, Pair{"a", "Default"}), start)
 		},
-		"a reservation counts at once and is released when nothing was stored": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(1, 1)))
+		"a reservation counts at once and is released when nothing was stored": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(1, 1)))
 			a := admit(t, g, c, push(1, Pair{"a", "1"}), start)
 			refused(t, g, c, push(1, Pair{"b", "1"}), start, wire.QuotaExceeded, plans.LimitQueues)
 			refused(t, g, c, push(1, Pair{"a", "2"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 			g.Settle(a, Outcome{}, start)
 			g.Settle(admit(t, g, c, push(1, Pair{"b", "1"}), start), stored, start)
 		},
-		"two requests may reserve the same name and one confirmation keeps it": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(1, 1)))
+		"two requests may reserve the same name and one confirmation keeps it": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(1, 1)))
 			one := admit(t, g, c, push(1, Pair{"a", "1"}), start)
 			two := admit(t, g, c, push(1, Pair{"a", "1"}), start)
 			g.Settle(one, stored, start)
@@ -71,8 +71,8 @@ func TestNames(t *testing.T) {
 			refused(t, g, c, push(1, Pair{"a", "2"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 			refused(t, g, c, push(1, Pair{"b", "1"}), start, wire.QuotaExceeded, plans.LimitQueues)
 		},
-		"two requests may reserve the same name and the last release frees it": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(1, 1)))
+		"two requests may reserve the same name and the last release frees it": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(1, 1)))
 			one := admit(t, g, c, push(1, Pair{"a", "1"}), start)
 			two := admit(t, g, c, push(1, Pair{"a", "1"}), start)
 			g.Refund(one, start)
@@ -80,9 +80,9 @@ func TestNames(t *testing.T) {
 			g.Settle(two, Outcome{}, start)
 			admit(t, g, c, push(1, Pair{"b", "1"}), start)
 		},
-		"a deleted queue is free at once, with its partitions": func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+		"a deleted queue is free at once, with its partitions": func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 			names.set(Pair{"a", "1"}, Pair{"a", "2"}, Pair{"b", ""})
-			c := seeded(t, g, clusterWith(counted(2, 2)))
+			c := loaded(t, g, clusterWith(counted(2, 2)))
 			refused(t, g, c, push(1, Pair{"c", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 			g.QueueDeleted(c, "a")
 			g.QueueDeleted(c, "never existed")
@@ -90,8 +90,8 @@ func TestNames(t *testing.T) {
 			g.Refund(a, start)
 			admit(t, g, c, push(2, Pair{"a", "3"}, Pair{"a", "4"}), start)
 		},
-		"a push in flight keeps its names when the queue is deleted": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(counted(1, 1)))
+		"a push in flight keeps its names when the queue is deleted": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(counted(1, 1)))
 			g.Settle(admit(t, g, c, push(1, Pair{"a", ""}), start), stored, start)
 			inFlight := admit(t, g, c, push(1, Pair{"a", "1"}), start)
 			g.QueueDeleted(c, "a")
@@ -99,19 +99,19 @@ func TestNames(t *testing.T) {
 			g.Settle(inFlight, Outcome{}, start)
 			admit(t, g, c, push(1, Pair{"b", ""}), start)
 		},
-		"a smaller plan refuses new names and not the known ones": func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+		"a smaller plan refuses new names and not the known ones": func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 			names.set(Pair{"a", "1"}, Pair{"b", "1"})
-			c := seeded(t, g, clusterWith(counted(2, 2)))
+			c := loaded(t, g, clusterWith(counted(2, 2)))
 			c = edited(c, counted(1, 0))
 			admit(t, g, c, push(2, Pair{"a", "1"}, Pair{"b", "1"}), start)
 			refused(t, g, c, push(1, Pair{"a", "2"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 			refused(t, g, c, push(1, Pair{"c", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 		},
-		"counts that are not known refuse nothing": func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+		"counts that are not known refuse nothing": func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 			names.fail(errors.New("broker away"))
 			c := clusterWith(counted(0, 0))
 			for range 3 {
-				if err := g.EnsureSeeded(t.Context(), c); err == nil {
+				if err := g.EnsureLoaded(t.Context(), c); err == nil {
 					t.Fatal("no error of a failed listing")
 				}
 				g.Settle(admit(t, g, c, push(1, Pair{"a", "1"}), start), stored, start)
@@ -120,17 +120,17 @@ func TestNames(t *testing.T) {
 				t.Fatalf("a broken broker was asked %d times at once", names.calls())
 			}
 		},
-		"names are listed once": func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
+		"names are listed once": func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
 			c := clusterWith(counted(1, 1))
 			for range 10 {
-				seeded(t, g, c)
+				loaded(t, g, c)
 			}
 			if names.calls() != 1 {
 				t.Fatalf("listed %d times", names.calls())
 			}
 		},
-		"without a cap on partitions they cost nothing": func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
-			c := seeded(t, g, clusterWith(func(l *plans.Limits) { l.MaxQueues = new(int64(1)) }))
+		"without a cap on partitions they cost nothing": func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+			c := loaded(t, g, clusterWith(func(l *plans.Limits) { l.MaxQueues = new(int64(1)) }))
 			for i := range 100 {
 				g.Settle(admit(t, g, c, push(1, Pair{"a", fmt.Sprint(i)}), start), stored, start)
 			}
@@ -138,8 +138,8 @@ func TestNames(t *testing.T) {
 				t.Fatal("partitions are remembered")
 			}
 		},
-		"a cap that comes later is counted from a new listing": func(t *testing.T, g ledgerUnderTest, names *fakeSeeder) {
-			c := seeded(t, g, clusterWith(func(l *plans.Limits) { l.MaxQueues = new(int64(1)) }))
+		"a cap that comes later is counted from a new listing": func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
+			c := loaded(t, g, clusterWith(func(l *plans.Limits) { l.MaxQueues = new(int64(1)) }))
 			g.Settle(admit(t, g, c, push(1, Pair{"a", "1"}), start), stored, start)
 			names.set(Pair{"a", "1"})
 			c = edited(c, counted(1, 1))
@@ -169,28 +169,28 @@ func (c *handClock) pass(d time.Duration) {
 	c.now = c.now.Add(d)
 }
 
-func limiterWithNames(pairs ...Pair) (*Limiter, *fakeSeeder, *handClock) {
-	names, clock := new(fakeSeeder), &handClock{now: start}
+func limiterWithNames(pairs ...Pair) (*Limiter, *fakeLister, *handClock) {
+	names, clock := new(fakeLister), &handClock{now: start}
 	names.set(pairs...)
-	return NewLimiter(slog.New(slog.DiscardHandler), WithSeeder(names), WithClock(clock.Now)), names, clock
+	return NewLimiter(slog.New(slog.DiscardHandler), WithNameLister(names), WithClock(clock.Now)), names, clock
 }
 
 func TestResyncListsAnewAtMostOnceASecond(t *testing.T) {
 	t.Parallel()
 	g, names, clock := limiterWithNames(Pair{"a", ""})
-	c := seeded(t, g, clusterWith(counted(1, 1)))
+	c := loaded(t, g, clusterWith(counted(1, 1)))
 	names.set()
 	for range 5 {
 		g.Resync(c)
-		seeded(t, g, c)
+		loaded(t, g, c)
 	}
 	if names.calls() != 1 {
 		t.Fatalf("listed %d times within a second", names.calls())
 	}
 	refused(t, g, c, push(1, Pair{"b", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 	clock.pass(listingPause)
-	seeded(t, g, c)
-	seeded(t, g, c)
+	loaded(t, g, c)
+	loaded(t, g, c)
 	if names.calls() != 2 {
 		t.Fatalf("listed %d times, want once more", names.calls())
 	}
@@ -200,7 +200,7 @@ func TestResyncListsAnewAtMostOnceASecond(t *testing.T) {
 func TestRecountFindsDeletionsByOtherGateways(t *testing.T) {
 	t.Parallel()
 	g, names, clock := limiterWithNames(Pair{"a", ""})
-	c := seeded(t, g, clusterWith(counted(1, 1)))
+	c := loaded(t, g, clusterWith(counted(1, 1)))
 	names.set() // another gateway has deleted it
 	refused(t, g, c, push(1, Pair{"b", ""}), start, wire.QuotaExceeded, plans.LimitQueues)
 	if g.Recount(t.Context(), c) {
@@ -222,7 +222,7 @@ func TestRecountFindsDeletionsByOtherGateways(t *testing.T) {
 func TestAListingMissesNothingThatHappensMeanwhile(t *testing.T) {
 	t.Parallel()
 	g, names, clock := limiterWithNames(Pair{"a", "1"}, Pair{"gone", "1"}, Pair{"back", "1"})
-	c := seeded(t, g, clusterWith(counted(10, 10)))
+	c := loaded(t, g, clusterWith(counted(10, 10)))
 	held := admit(t, g, c, push(1, Pair{"held", "1"}), start)
 	ends := admit(t, g, c, push(1, Pair{"ends", "1"}), start)
 	names.during = func() {
@@ -274,12 +274,12 @@ func TestListingIsSharedAndOutlivesItsFirstCaller(t *testing.T) {
 		names.during = func() { <-proceed }
 		first, cancel := context.WithCancel(t.Context())
 		results := make(chan error, 3)
-		go func() { results <- g.EnsureSeeded(first, c) }()
+		go func() { results <- g.EnsureLoaded(first, c) }()
 		synctest.Wait()
-		go func() { results <- g.EnsureSeeded(t.Context(), c) }()
+		go func() { results <- g.EnsureLoaded(t.Context(), c) }()
 		gone, leave := context.WithCancel(t.Context())
 		left := make(chan error)
-		go func() { left <- g.EnsureSeeded(gone, c) }()
+		go func() { left <- g.EnsureLoaded(gone, c) }()
 		synctest.Wait()
 		leave()
 		if err := <-left; !errors.Is(err, context.Canceled) {
@@ -302,18 +302,18 @@ func TestAListingThatPanicsIsOver(t *testing.T) {
 	t.Parallel()
 	g, names, clock := limiterWithNames()
 	c := clusterWith(counted(1, 1))
-	names.during = func() { panic("seeder") }
+	names.during = func() { panic("lister") }
 	func() {
 		defer func() {
 			if recover() == nil {
 				t.Error("the panic was swallowed")
 			}
 		}()
-		g.EnsureSeeded(t.Context(), c) //nolint:errcheck // it panics
+		g.EnsureLoaded(t.Context(), c) //nolint:errcheck // it panics
 	}()
 	names.during = nil
 	clock.pass(failurePause)
-	seeded(t, g, c)
+	loaded(t, g, c)
 }
 
 func TestNamesBeyondTheGatewaysLimitAreLeftToTheBroker(t *testing.T) {
@@ -321,7 +321,7 @@ func TestNamesBeyondTheGatewaysLimitAreLeftToTheBroker(t *testing.T) {
 	t.Parallel()
 	g, _, clock := limiterWithNames()
 	calls := 0
-	g.seeder = seederFunc(func(each func(Pair) error) error {
+	g.lister = listerFunc(func(each func(Pair) error) error {
 		calls++
 		for i := range limit.MaxNames + 1 {
 			if err := each(Pair{"q", fmt.Sprint(i)}); err != nil {
@@ -331,12 +331,12 @@ func TestNamesBeyondTheGatewaysLimitAreLeftToTheBroker(t *testing.T) {
 		return nil
 	})
 	c := clusterWith(counted(1, 5))
-	if err := g.EnsureSeeded(t.Context(), c); !errors.Is(err, limit.ErrTooManyNames) {
+	if err := g.EnsureLoaded(t.Context(), c); !errors.Is(err, limit.ErrTooManyNames) {
 		t.Fatalf("got %v", err)
 	}
 	admit(t, g, c, push(1, Pair{"x", "1"}), start)
 	clock.pass(failurePause)
-	if err := g.EnsureSeeded(t.Context(), c); err == nil || calls != 1 {
+	if err := g.EnsureLoaded(t.Context(), c); err == nil || calls != 1 {
 		t.Fatalf("listed %d times (%v)", calls, err)
 	}
 }
@@ -345,33 +345,33 @@ func TestAListingThatTimesOutAfterManyNamesIsNotRepeatedSoon(t *testing.T) {
 	t.Parallel()
 	for names, want := range map[int]int{manyNames - 1: 2, manyNames: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			g, seeder, clock := limiterWithNames()
-			seeder.set(slices.Repeat([]Pair{{"q", "p"}}, names)...)
-			seeder.during = func() { time.Sleep(2 * loadTimeout) }
+			g, lister, clock := limiterWithNames()
+			lister.set(slices.Repeat([]Pair{{"q", "p"}}, names)...)
+			lister.during = func() { time.Sleep(2 * loadTimeout) }
 			c := clusterWith(counted(1, 5))
 			for range 2 {
-				if err := g.EnsureSeeded(t.Context(), c); !errors.Is(err, context.DeadlineExceeded) {
+				if err := g.EnsureLoaded(t.Context(), c); !errors.Is(err, context.DeadlineExceeded) {
 					t.Fatalf("got %v", err)
 				}
 				clock.pass(failurePause)
 			}
-			if seeder.calls() != want {
-				t.Errorf("%d names were listed %d times, want %d", names, seeder.calls(), want)
+			if lister.calls() != want {
+				t.Errorf("%d names were listed %d times, want %d", names, lister.calls(), want)
 			}
 		})
 	}
 }
 
-type seederFunc func(each func(Pair) error) error
+type listerFunc func(each func(Pair) error) error
 
-func (f seederFunc) Seed(_ context.Context, _ *plans.Cluster, each func(Pair) error) error {
+func (f listerFunc) ListNames(_ context.Context, _ *plans.Cluster, each func(Pair) error) error {
 	return f(each)
 }
 
 func TestANameThatCollidesIsLetThrough(t *testing.T) {
 	t.Parallel()
 	g, _, _ := limiterWithNames(Pair{"q", "a"})
-	c := seeded(t, g, clusterWith(counted(1, 1)))
+	c := loaded(t, g, clusterWith(counted(1, 1)))
 	refused(t, g, c, push(1, Pair{"q", "b"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 	l := g.lock(c.ID)
 	r := &l.acc.names

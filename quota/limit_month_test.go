@@ -118,7 +118,7 @@ func (o *usageTest) pass(d time.Duration) {
 // offer pushes n messages of size bytes each through one gateway, and reports whether they were admitted and stored.
 func (o *usageTest) offer(g *Limiter, n int, size int64) bool {
 	o.t.Helper()
-	_ = g.EnsureSeeded(o.t.Context(), o.cluster) // a test of an outage goes on, as a gateway does
+	_ = g.EnsureLoaded(o.t.Context(), o.cluster) // a test of an outage goes on, as a gateway does
 	req := &Request{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(n) * size, LargestItem: size}
 	a, _, err := g.Admit(o.cluster, req, o.now)
 	if err != nil {
@@ -342,7 +342,7 @@ func TestMonthFollowsTheTenantsTimeZone(t *testing.T) {
 		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
 		o.now = time.Date(2025, 4, 1, 3, 59, 30, 0, time.UTC) // April in UTC, March in New York, which has summer time by now
 		o.offer(g, 9, 10)
-		_ = g.EnsureSeeded(t.Context(), o.cluster)
+		_ = g.EnsureLoaded(t.Context(), o.cluster)
 		late := admit(t, g, o.cluster, push(1), o.now)
 		o.pass(time.Second)
 		err := refused(t, last, o.cluster, push(1), o.now, wire.QuotaExceeded, plans.LimitMonth)

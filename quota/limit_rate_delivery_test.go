@@ -16,7 +16,7 @@ func delivered(n int) Outcome { return Outcome{Delivered: n} }
 
 // With a rate of their own, deliveries cost producers nothing: consumers wait for what consumers were given.
 func TestDeliveriesPayFromTheirOwnRate(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(messageRate(10, 20), deliveryRate(10, 20)))
 		g.Settle(admit(t, g, c, pop(), start), delivered(30), start)
 		admit(t, g, c, push(20), start)
@@ -34,7 +34,7 @@ func TestDeliveriesPayFromTheirOwnRate(t *testing.T) {
 
 // What a pop will deliver nobody knows: it passes while there is a message to deliver, and waits until there is one.
 func TestRetryAfterOfAPopCoversOneDelivery(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(deliveryRate(10, 20))
 		g.Settle(admit(t, g, c, pop(), start), delivered(19), start)
 		g.Settle(admit(t, g, c, pop(), start), delivered(50), start) // the twentieth was there
@@ -49,7 +49,7 @@ func TestRetryAfterOfAPopCoversOneDelivery(t *testing.T) {
 
 // A pop that finds nothing costs no delivery, and one of redeliveries neither.
 func TestAnEmptyPopCostsNoDelivery(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(deliveryRate(1, 2))
 		for range 10 {
 			g.Settle(admit(t, g, c, pop(), start), Outcome{}, start)
@@ -61,7 +61,7 @@ func TestAnEmptyPopCostsNoDelivery(t *testing.T) {
 }
 
 func TestTheDebtOfDeliveriesIsBounded(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(deliveryRate(10, 20))
 		g.Settle(admit(t, g, c, pop(), start), delivered(10_000), start)
 		err := refused(t, g, c, pop(), start, wire.RateLimited, plans.LimitDelivery)
@@ -72,7 +72,7 @@ func TestTheDebtOfDeliveriesIsBounded(t *testing.T) {
 }
 
 func TestARecoveringCellDeliversForFree(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(deliveryRate(10, 20))
 		c.Cell = "hit"
 		g.(*Limiter).BrokerLost("hit", start)
@@ -83,7 +83,7 @@ func TestARecoveringCellDeliversForFree(t *testing.T) {
 
 // The shadow count is what enforcement would have refused: what a pop delivered that would not have been is free.
 func TestDeliveriesInShadowModeCountWhatWouldBeRefused(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		shadow := func(l *plans.Limits) { l.Modes = map[string]plans.Mode{plans.LimitDelivery: plans.Shadow} }
 		c := clusterWith(limits(deliveryRate(10, 20), shadow))
 		g.Settle(admit(t, g, c, pop(), start), delivered(20), start)
@@ -102,7 +102,7 @@ func TestDeliveriesInShadowModeCountWhatWouldBeRefused(t *testing.T) {
 
 // Off means that nobody looks, and not that producers pay again.
 func TestDeliveriesAreFreeWhileTheirLimitIsOff(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		off := func(l *plans.Limits) { l.Modes = map[string]plans.Mode{plans.LimitDelivery: plans.Off} }
 		c := clusterWith(limits(deliveryRate(1, 1), messageRate(10, 20), off))
 		g.Settle(admit(t, g, c, pop(), start), delivered(500), start)
@@ -112,7 +112,7 @@ func TestDeliveriesAreFreeWhileTheirLimitIsOff(t *testing.T) {
 }
 
 func TestAPlanWithoutDeliveriesDeliversNothing(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(deliveryRate(0, 0))
 		err := refused(t, g, c, pop(), start, wire.QuotaExceeded, plans.LimitDelivery)
 		if err.RetryAfter != 0 {
@@ -124,7 +124,7 @@ func TestAPlanWithoutDeliveriesDeliversNothing(t *testing.T) {
 
 // A rate of its own that is given or taken away, live: debts stay where they were made.
 func TestDeliveriesChangeTheirRateLive(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		shared := clusterWith(messageRate(10, 20))
 		apart := edited(shared, limits(messageRate(10, 20), deliveryRate(5, 5)))
 		g.Settle(admit(t, g, shared, pop(), start), delivered(30), start)
@@ -141,7 +141,7 @@ func TestDeliveriesChangeTheirRateLive(t *testing.T) {
 
 // Consumers that are told to wait do not come back together: each is told a message's time after the one before.
 func TestConsumersGetDifferentRetryTimes(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(deliveryRate(10, 20))
 		g.Settle(admit(t, g, c, pop(), start), delivered(20), start)
 		for i := range 20 {

@@ -11,7 +11,7 @@ import (
 func kvRates(l *plans.Limits) { l.KVReadsPerSecond, l.KVWritesPerSecond = new(10.0), new(5.0) }
 
 func TestKVRates(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(kvRates, requestRate(100, 100)))
 		refused(t, g, c, &Request{KVWrites: 11}, start, wire.BatchExceedsBurst, plans.LimitKVWrites)
 		g.Refund(admit(t, g, c, &Request{KVReads: 20, KVWrites: 10}, start), start)
@@ -50,7 +50,7 @@ func TestGatewaysShareKVRates(t *testing.T) {
 }
 
 func TestTransientMessagesUseOnlyTheRate(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(messageRate(1, 11), retained(10), func(l *plans.Limits) { l.MonthlyMessages = new(int64(1)) }))
 		transient := push(10)
 		transient.Transient = true
@@ -61,7 +61,7 @@ func TestTransientMessagesUseOnlyTheRate(t *testing.T) {
 }
 
 func TestStateWithoutMessagesCountsAgainstStorage(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c, state := clusterWith(retained(10)), &Request{Cost: wire.CostMessages, PayloadBytes: 10}
 		g.Settle(admit(t, g, c, state, start), Outcome{Stored: true, StoredBytes: 10}, start)
 		refused(t, g, c, state, start, wire.StorageQuotaExceeded, plans.LimitStorage)

@@ -17,7 +17,7 @@ func overdraft(messages int) *Request {
 }
 
 func TestOverdraft(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(messageRate(10, 20), func(l *plans.Limits) { l.MaxBatchItems = new(int64(5)) }))
 		admit(t, g, c, overdraft(11), start)
 		_ = refused(t, g, c, overdraft(610), start, wire.RateLimited, plans.LimitMessages) // less than half the burst is left
@@ -30,7 +30,7 @@ func TestOverdraft(t *testing.T) {
 
 // Of 10,000 messages, 610 put the bucket a minute into debt. The other 9,390 delay only the next batch of over 610.
 func TestOnlyHugeBatchesWaitForMoreThanAMinute(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(10, 20))
 		wantWait := func(req *Request, now time.Time, want time.Duration) {
 			t.Helper()
@@ -54,7 +54,7 @@ func TestOnlyHugeBatchesWaitForMoreThanAMinute(t *testing.T) {
 func TestHugeBatchPassesOnABusyCluster(t *testing.T) {
 	conformEach(t, func(t *testing.T, newLedger newLedger) {
 		for _, consuming := range []bool{false, true} {
-			g, c := newLedger(t, new(fakeSeeder)), clusterWith(messageRate(10, 20))
+			g, c := newLedger(t, new(fakeLister)), clusterWith(messageRate(10, 20))
 			admit(t, g, c, overdraft(1200), start)
 			second, others := overdraft(1200), 0
 			second.Fingerprint = 1
@@ -140,9 +140,9 @@ func TestGatewaysShareAnOverdraft(t *testing.T) {
 }
 
 func TestHugeBatchNeedsRoomInStorage(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(messageRate(10, 20), func(l *plans.Limits) { l.MaxRetainedBytes = new(int64(3000)) }))
-		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+		if err := g.EnsureLoaded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 		_ = refused(t, g, c, overdraft(1001), start, wire.StorageQuotaExceeded, plans.LimitStorage) // of three bytes each

@@ -119,7 +119,7 @@ func TestRetainedBytes(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) { test(t, g, clusterWith(retained(100))) })
+			conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) { test(t, g, clusterWith(retained(100))) })
 		})
 	}
 }
@@ -190,7 +190,7 @@ func TestMonth(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) { test(t, g, clusterWith(month)) })
+			conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) { test(t, g, clusterWith(month)) })
 		})
 	}
 }

@@ -32,7 +32,7 @@ type Limiter struct {
 	backend backend
 	redis   *fleet // nil without Redis; the methods that are called on this field accept a nil receiver
 
-	seeder     Seeder
+	lister     NameLister
 	idle       idleCounter // if nil, idle partitions count against the plan too
 	measurer   Measurer
 	months     *monthly.Saver
@@ -48,8 +48,8 @@ type Limiter struct {
 // An Option configures a new limiter.
 type Option func(*Limiter)
 
-// WithSeeder sets the source of existing queues and partitions. Without one, only brokers enforce their limits.
-func WithSeeder(s Seeder) Option { return func(g *Limiter) { g.seeder = s } }
+// WithNameLister sets the source of existing queues and partitions. Without one, only brokers enforce their limits.
+func WithNameLister(s NameLister) Option { return func(g *Limiter) { g.lister = s } }
 
 // WithClock replaces time.Now for loading and saving names and usage.
 func WithClock(now func() time.Time) Option { return func(g *Limiter) { g.clock = now } }
@@ -72,9 +72,9 @@ func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
 	for _, apply := range options {
 		apply(g)
 	}
-	g.idle, _ = g.seeder.(idleCounter)
-	if g.seeder != nil && g.redis != nil {
-		g.seeder = redisSeeder{g.redis, g.seeder}
+	g.idle, _ = g.lister.(idleCounter)
+	if g.lister != nil && g.redis != nil {
+		g.lister = redisLister{g.redis, g.lister}
 	}
 	g.registerGauges()
 	if g.registerer != nil {
@@ -112,7 +112,7 @@ func (g *Limiter) CheckRequestRate(c *plans.Cluster, key *plans.Key, cost wire.C
 // Admit checks a request against every limit, and charges all of them or none. It returns an Admission or the first
 // refusal; order.go lists the limits and their errors.
 //
-// It may wait for Redis. Call EnsureSeeded first for a push or a configure, and see Recount for a refusal on counts.
+// It may wait for Redis. Call EnsureLoaded first for a push or a configure, and see Recount for a refusal on counts.
 func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
 	adm, report, err := g.backend.admit(c, *req, now)
 	if err == nil {

@@ -44,8 +44,8 @@ func TestShadowCountsReportsAndLetsThrough(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%d", f.name, cost), func(t *testing.T) {
 				t.Parallel()
 				registry := prometheus.NewRegistry()
-				names := new(fakeSeeder)
-				g := testLimiter(WithSeeder(names), WithRegisterer(registry))
+				names := new(fakeLister)
+				g := testLimiter(WithNameLister(names), WithRegisterer(registry))
 				c, req := provoke(t, g, names, cost, f)
 				c = edited(c, limits(f.limits, modes(plans.Shadow, f.limit)))
 				adm, report, err := g.Admit(c, req, start)
@@ -232,10 +232,10 @@ func TestRefusalsSayWhatTheLimitIs(t *testing.T) {
 
 func TestSnapshot(t *testing.T) {
 	t.Parallel()
-	names := new(fakeSeeder)
+	names := new(fakeLister)
 	names.set(Pair{"a", "1"}, Pair{"a", "2"})
-	g := testLimiter(WithSeeder(names))
-	c := seeded(t, g, clusterWith(limits(requestRate(10, 20), messageRate(1, 10), counted(5, 5), retained(100))))
+	g := testLimiter(WithNameLister(names))
+	c := loaded(t, g, clusterWith(limits(requestRate(10, 20), messageRate(1, 10), counted(5, 5), retained(100))))
 	g.Measured(c, Usage{RetainedBytes: 40, ComputedAt: start})
 	g.Settle(admit(t, g, c, push(2, Pair{"b", "1"}), start), Outcome{Stored: true, StoredBytes: 6}, start)
 	admit(t, g, c, waitingPop(start.Add(time.Second)), start)
@@ -324,11 +324,11 @@ func TestIdleLedgersAreDropped(t *testing.T) {
 func TestIdleNamesAreForgottenAndListedAgain(t *testing.T) {
 	t.Parallel()
 	g, names, clock := limiterWithNames(Pair{"a", ""})
-	c := seeded(t, g, clusterWith(counted(1, 1)))
+	c := loaded(t, g, clusterWith(counted(1, 1)))
 	g.Settle(admit(t, g, c, push(1, Pair{"a", ""}), start), stored, start) // the month keeps the ledger
 	g.Sweep(start.Add(idleAfter))
 	clock.pass(idleAfter)
-	seeded(t, g, c)
+	loaded(t, g, c)
 	if names.calls() != 2 {
 		t.Fatalf("listed %d times, want 2", names.calls())
 	}
@@ -368,14 +368,14 @@ func TestRunSweepsAndEnds(t *testing.T) {
 // TestConcurrentUse plays all calls at once, with sweeps and edits, and checks the sums at the end.
 func TestConcurrentUse(t *testing.T) {
 	t.Parallel()
-	names := new(fakeSeeder)
-	g := testLimiter(WithSeeder(names))
+	names := new(fakeLister)
+	g := testLimiter(WithNameLister(names))
 	plan := limits(requestRate(1000, 500), messageRate(3000, 3000), counted(3, 4), func(l *plans.Limits) {
 		l.MaxParkedPops, l.MonthlyMessages, l.MaxRetainedBytes = new(int64(5)), new(int64(1<<40)), new(int64(1<<40))
 	})
 	clusters := make([]*plans.Cluster, 4)
 	for i := range clusters {
-		clusters[i] = seeded(t, g, clusterWith(plan))
+		clusters[i] = loaded(t, g, clusterWith(plan))
 	}
 	var clock, parkedNow, storedMessages atomic.Int64
 	var everything sync.WaitGroup
@@ -397,7 +397,7 @@ func TestConcurrentUse(t *testing.T) {
 				case 4:
 					g.Measured(c, Usage{RetainedBytes: 1, ComputedAt: now})
 				}
-				if err := g.EnsureSeeded(t.Context(), c); err != nil {
+				if err := g.EnsureLoaded(t.Context(), c); err != nil {
 					t.Error(err)
 				}
 				cost := wire.Cost(random.IntN(5))

@@ -10,7 +10,7 @@ import (
 
 // A failover is not paid for by those who suffer from it; other cells, and later deliveries, are debited as ever.
 func TestDeliveriesAreFreeWhileACellRecovers(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(10, 20))
 		other := clusterWith(messageRate(10, 20))
 		c.Cell, other.Cell = "hit", "well"

@@ -117,7 +117,7 @@ func TestManyNamesOverAShadowLimitStillPayTheRate(t *testing.T) {
 	c := clusterWith(limits(requestRate(1, 1), func(l *plans.Limits) {
 		l.MaxPartitionsPerQueue, l.Modes = new(int64(1)), map[string]plans.Mode{plans.LimitPartitions: plans.Shadow}
 	}))
-	if err := a.EnsureSeeded(t.Context(), c); err != nil {
+	if err := a.EnsureLoaded(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	req := push(2 * namesPerCall)
@@ -137,11 +137,11 @@ func TestAListingFreesANameThatATimeoutLeftReserved(t *testing.T) {
 		plans.LimitPartitions: {{"q", "lost"}, {"q", "new"}},
 	} {
 		t.Run(limit, func(t *testing.T) {
-			w, names, now := newFleetWorld(t, redistest.Options(t), true), new(fakeSeeder), start
+			w, names, now := newFleetWorld(t, redistest.Options(t), true), new(fakeLister), start
 			names.set(Pair{"q", "p"})
 			a, b := w.limiter(names), w.limiter(names, WithClock(func() time.Time { return now }))
 			c := clusterWith(counted(2, 2))
-			seedAll(t, c, a, b)
+			loadAll(t, c, a, b)
 			held := admit(t, a, c, push(1, pairs[0]), now)
 			timeOut(a)
 			a.Refund(held, now)

@@ -13,7 +13,7 @@ func replay(pairs ...Pair) *Request {
 
 // What returns to the log was pushed before: it takes a request and no rate of messages, not even when that is spent.
 func TestAReplayTakesNoRate(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(messageRate(1, 2))
 		g.Settle(admit(t, g, c, push(2), start), Outcome{Stored: true}, start)
 		refused(t, g, c, push(1), start, wire.RateLimited, plans.LimitMessages)
@@ -35,7 +35,7 @@ func TestMonthlyQuotaCountsReplayedMessages(t *testing.T) {
 		"more than is": {Outcome{Stored: true, Returned: 12}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+			conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 				c := clusterWith(func(l *plans.Limits) { l.MonthlyMessages = new(int64(10)) })
 				g.Settle(admit(t, g, c, replay(), start), test.outcome, start)
 				refused(t, g, c, push(test.left+1), start, wire.QuotaExceeded, plans.LimitMonth)
@@ -49,9 +49,9 @@ func TestMonthlyQuotaCountsReplayedMessages(t *testing.T) {
 
 // A destination that a replay made counts, and one that it did not make does not.
 func TestADestinationCountsWhenItIsMade(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(func(l *plans.Limits) { l.MaxQueues = new(int64(1)) })
-		if err := g.EnsureSeeded(t.Context(), c); err != nil {
+		if err := g.EnsureLoaded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 		g.Settle(admit(t, g, c, replay(Pair{"gone", "p"}), start), Outcome{}, start)
@@ -65,7 +65,7 @@ func TestADestinationCountsWhenItIsMade(t *testing.T) {
 // Whether a transaction only acknowledges is known when its body is read, so its head passes wherever an ack would, and
 // its pushes are refused then.
 func TestTransactionHeadersAreCheckedLikeAnAck(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(requestRate(1, 2))
 		for range 2 {
 			admit(t, g, c, push(1), start)

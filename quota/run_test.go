@@ -225,7 +225,7 @@ func offerTogether(t *testing.T, rt *rapid.T, g *Limiter) {
 	c := clusterWith(plan)
 	keys := []*plans.Key{nil, nil, nil, keyWith(keyRequests(rate.Draw(rt, "rate"), 5))}
 	now := start
-	if err := g.EnsureSeeded(t.Context(), c); err != nil {
+	if err := g.EnsureLoaded(t.Context(), c); err != nil {
 		rt.Fatal(err)
 	}
 	if c.Limits.MaxRetainedBytes != nil && rapid.Bool().Draw(rt, "measured") {

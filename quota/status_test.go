@@ -11,12 +11,12 @@ import (
 func TestStatusCoversTheFleet(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t)
-	local := testLimiter(WithSeeder(new(fakeSeeder)))
+	local := testLimiter(WithNameLister(new(fakeLister)))
 	for serving, asked := range map[*Limiter]*Limiter{a: b, local: local} {
 		c := clusterWith(limits(messageRate(1, 10), counted(5, 5), modes(plans.Shadow, plans.LimitBatch), func(l *plans.Limits) {
 			l.MaxBatchItems, l.MaxParkedPops = new(int64(5)), new(int64(5))
 		}))
-		seeded(t, serving, seeded(t, asked, c))
+		loaded(t, serving, loaded(t, asked, c))
 		serving.Settle(admit(t, serving, c, push(7, Pair{"q", "1"}, Pair{"q", "2"}), start), stored, start)
 		admit(t, serving, c, waitingPop(start.Add(time.Minute)), start)
 		later := start.Add(time.Second)

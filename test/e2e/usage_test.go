@@ -61,7 +61,7 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 		journal, err := meter.OpenJournal(log, store, t.TempDir(), limiter.Name(), prometheus.NewRegistry())
 		noError(t, err)
 		push := func(plan *plans.Cluster, messages int, takes time.Duration) {
-			noError(t, limiter.EnsureSeeded(ctx, plan))
+			noError(t, limiter.EnsureLoaded(ctx, plan))
 			admission, _, refusal := limiter.Admit(plan, &quota.Request{Cost: wire.CostMessages, Messages: messages}, now)
 			if now = now.Add(takes); refusal != nil {
 				t.Fatal(refusal)

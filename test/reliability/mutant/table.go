@@ -319,7 +319,7 @@ var All = append([]Mutant{
 		"a deleted queue keeps its place",
 		[]Edit{
 			{"proxy/step_forward.go", "		g.limiter.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
-			{"quota/seed.go", "	return !early && g.ensureNames(ctx, c, true) == nil", "	return early && g.ensureNames(ctx, c, true) == nil"},
+			{"quota/load.go", "	return !early && g.ensureNames(ctx, c, true) == nil", "	return early && g.ensureNames(ctx, c, true) == nil"},
 		},
 		Kill{Run: gates("G3", "none", "-load", "20s"), Rule: "C5"}.
 			andTest("./proxy", "TestDeliveriesAndDeletionsReachTheLedger"),

@@ -8,7 +8,7 @@ import (
 )
 
 // fakeSeeder is a broker's listing of names.
-type fakeSeeder struct {
+type fakeLister struct {
 	mu     sync.Mutex
 	pairs  []Pair
 	err    error
@@ -16,25 +16,25 @@ type fakeSeeder struct {
 	during func() // runs while a listing is under way, after the names were read
 }
 
-func (f *fakeSeeder) set(pairs ...Pair) {
+func (f *fakeLister) set(pairs ...Pair) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.pairs, f.err = pairs, nil
 }
 
-func (f *fakeSeeder) fail(err error) {
+func (f *fakeLister) fail(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.err = err
 }
 
-func (f *fakeSeeder) calls() int {
+func (f *fakeLister) calls() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.called
 }
 
-func (f *fakeSeeder) Seed(ctx context.Context, _ *plans.Cluster, each func(Pair) error) error {
+func (f *fakeLister) ListNames(ctx context.Context, _ *plans.Cluster, each func(Pair) error) error {
 	f.mu.Lock()
 	f.called++
 	pairs, err, during := f.pairs, f.err, f.during

@@ -13,10 +13,10 @@ import (
 // Before a cluster's first push, the limiter loads what the cluster already uses: the names of its queues and partitions
 // and its retained bytes from the brokers, and its monthly usage from the control database.
 
-// Seeder lists a cluster's queues (each as a Pair without partition, or by its partitions) and named partitions, in any
+// NameLister lists a cluster's queues (each as a Pair without partition, or by its partitions) and named partitions, in any
 // order, repeats allowed. It stops at an error of each and returns it.
-type Seeder interface {
-	Seed(ctx context.Context, c *plans.Cluster, each func(Pair) error) error
+type NameLister interface {
+	ListNames(ctx context.Context, c *plans.Cluster, each func(Pair) error) error
 }
 
 const (
@@ -67,14 +67,14 @@ func (l *load) wait(ctx context.Context, c *plans.Cluster) error {
 	}
 }
 
-// EnsureSeeded loads the counts of queues and partitions, the retained bytes and the monthly usage of c, as far as its
+// EnsureLoaded loads the counts of queues and partitions, the retained bytes and the monthly usage of c, as far as its
 // plan limits them and they are not yet known. Call it before admitting a push or a configure. Concurrent callers share
 // one load of the names and one of the usage, each of at most two seconds. While known values are refreshed (see
 // Resync), only the caller that began the load waits.
 //
 // Log an error and let the request continue: an unknown count refuses nothing, and the broker enforces it exactly. For
 // five seconds after a failure it returns the same error without trying again.
-func (g *Limiter) EnsureSeeded(ctx context.Context, c *plans.Cluster) error {
+func (g *Limiter) EnsureLoaded(ctx context.Context, c *plans.Cluster) error {
 	return errors.Join(g.ensureUsage(ctx, c, false), g.ensureNames(ctx, c, false))
 }
 
@@ -82,7 +82,7 @@ func (g *Limiter) EnsureSeeded(ctx context.Context, c *plans.Cluster) error {
 func (g *Limiter) ensureNames(ctx context.Context, c *plans.Cluster, force bool) error {
 	queues := c.Limits.MaxQueues != nil && c.Limits.Mode(plans.LimitQueues) != plans.Off
 	partitions := c.Limits.MaxPartitionsPerQueue != nil && c.Limits.Mode(plans.LimitPartitions) != plans.Off
-	if !queues && !partitions || g.seeder == nil {
+	if !queues && !partitions || g.lister == nil {
 		return nil
 	}
 	l := g.lock(c.ID)
@@ -134,7 +134,7 @@ func (g *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, pa
 		l.nameLoader.notBefore = g.clock().Add(pause)
 		l.nameLoader.finish(err)
 	}()
-	if err := g.seeder.Seed(ctx, c, func(p Pair) error {
+	if err := g.lister.ListNames(ctx, c, func(p Pair) error {
 		received++
 		if !listed.Add(p, partitions) {
 			return limit.ErrTooManyNames
@@ -147,7 +147,7 @@ func (g *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, pa
 	return err
 }
 
-// Resync reports that a broker refused a name that was admitted here. The next EnsureSeeded lists the names again, at
+// Resync reports that a broker refused a name that was admitted here. The next EnsureLoaded lists the names again, at
 // most once a second.
 func (g *Limiter) Resync(c *plans.Cluster) {
 	l := g.lock(c.ID)
@@ -159,7 +159,7 @@ func (g *Limiter) Resync(c *plans.Cluster) {
 // broker's clean-up delete names without notice. It reports whether the names are now fresh, so that calling Admit
 // again is worthwhile. Within a second of the last listing it returns false.
 func (g *Limiter) Recount(ctx context.Context, c *plans.Cluster) bool {
-	if g.seeder == nil {
+	if g.lister == nil {
 		return false
 	}
 	l := g.lock(c.ID)
