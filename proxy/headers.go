@@ -97,7 +97,7 @@ func setLimitHeaders(h *fasthttp.ResponseHeader, r *quota.Report) {
 	switch {
 	case r.Mode == plans.Shadow:
 		mode = "shadow"
-	case r.Alone:
+	case r.Degraded:
 		mode = "local"
 	}
 	var room [96]byte

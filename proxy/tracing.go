@@ -45,7 +45,7 @@ func endAdmission(s tracing.Span, r *quota.Report, e *wire.Error) {
 		s.Set(attribute.String("queengate.limit.name", l.Name), attribute.Float64("queengate.limit.limit", l.Limit), attribute.Float64("queengate.limit.used", l.Used))
 	case r.Name != "":
 		s.Set(attribute.String("queengate.limit.name", r.Name), attribute.Float64("queengate.limit.limit", r.Limit),
-			attribute.Float64("queengate.limit.remaining", r.Remaining), attribute.Bool("queengate.limit.alone", r.Alone))
+			attribute.Float64("queengate.limit.remaining", r.Remaining), attribute.Bool("queengate.limit.alone", r.Degraded))
 	}
 	s.End()
 }

@@ -110,7 +110,7 @@ func (r *fleetRun) run(d time.Duration) {
 			g.fleet().tend(r.now)
 			if whole {
 				g.fleet().beat(r.now)
-				if g.fleet().absences != nil {
+				if g.fleet().degradedGateways != nil {
 					g.fleet().exchangeDegraded(r.t.Context())
 				}
 			}

@@ -21,9 +21,9 @@ type fleetWorld struct {
 	size   int
 
 	// Of the limiters to come: what they know from before, and who is told.
-	known    int
-	remember func(int) error
-	absences Absences // nil: they have none
+	known            int
+	remember         func(int) error
+	degradedGateways DegradedGateways // nil: they have none
 
 	mu     sync.Mutex // guards latest
 	latest time.Time
@@ -44,7 +44,7 @@ func (w *fleetWorld) limiter(s NameLister, options ...Option) *Limiter {
 		WithNameLister(s),
 		WithFleet(FleetOptions{
 			Redis: w.redis, Leases: w.leases, Prefix: w.prefix, Budget: w.budget, Size: w.size, Known: w.known, Remember: w.remember,
-			Absences: w.absences,
+			DegradedGateways: w.degradedGateways,
 		}),
 	}, options...)
 	if s == nil {

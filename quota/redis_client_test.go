@@ -55,7 +55,7 @@ func wantOneBurst(t *testing.T, limiters ...*Limiter) (c *plans.Cluster, degrade
 	admitted := 0
 	for i := range 12 {
 		adm, report, _ := limiters[i%len(limiters)].Admit(c, &Request{Fingerprint: uint64(i + 1)}, time.Now())
-		admitted, degraded = admitted+int(flag(adm != nil)), degraded+int(flag(report.Alone))
+		admitted, degraded = admitted+int(flag(adm != nil)), degraded+int(flag(report.Degraded))
 	}
 	if admitted != 4 {
 		t.Fatalf("%d requests admitted, want the burst of 4", admitted)
@@ -133,7 +133,7 @@ func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
 	link.Slow(time.Second) // one round trip fits the budget; a handshake before it does not
 	g := runningLimiter(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
 	awaitStatus(t, func(FleetStatus) bool { return g.fleet().identity.Load() != 0 }, g)
-	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Alone {
+	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Degraded {
 		t.Fatalf("%+v, %v: %v", report, err, g.fleet().pipe.Failure())
 	}
 	link.Heal()
@@ -173,7 +173,7 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 		for _, o := range addresses {
 			options := []Option{WithPeers(store)}
 			if o != nil {
-				options = append(options, WithFleet(FleetOptions{Redis: o, Budget: testBudget, Absences: store}))
+				options = append(options, WithFleet(FleetOptions{Redis: o, Budget: testBudget, DegradedGateways: store}))
 			}
 			limiters = append(limiters, runningLimiter(t, options...))
 		}

@@ -22,8 +22,8 @@ type lasting struct {
 	db *pgxpool.Pool
 }
 
-func (l lasting) SayAlone(ctx context.Context, gateway string) error {
-	if err := l.Store.SayAlone(ctx, gateway); err != nil {
+func (l lasting) MarkDegraded(ctx context.Context, gateway string) error {
+	if err := l.Store.MarkDegraded(ctx, gateway); err != nil {
 		return err
 	}
 	_, err := l.db.Exec(ctx, `UPDATE queengate.gateways_alone SET said_at = now() + interval '1 hour' WHERE gateway = $1`, gateway)
@@ -56,7 +56,7 @@ func TestDegradedGatewayKeepsItsShare(t *testing.T) {
 					link := redistest.NewLink(t, redistest.Options(t))
 					w := newFleetWorld(t, redistest.Options(t), leases)
 					w.budget = faultBudget
-					w.absences = lasting{meter.NewStore(db), db}
+					w.degradedGateways = lasting{meter.NewStore(db), db}
 					r := newLinkedRun(t, w, link)
 
 					r.plan(200, 400)

@@ -16,13 +16,13 @@ import (
 )
 
 // saidAlone tells who has said that it is alone.
-type saidAlone struct {
-	Absences
+type markedDegraded struct {
+	DegradedGateways
 	said chan string
 }
 
-func (s saidAlone) SayAlone(ctx context.Context, gateway string) error {
-	err := s.Absences.SayAlone(ctx, gateway)
+func (s markedDegraded) MarkDegraded(ctx context.Context, gateway string) error {
+	err := s.DegradedGateways.MarkDegraded(ctx, gateway)
 	select {
 	case s.said <- gateway:
 	default: // who waited has heard it
@@ -38,7 +38,7 @@ func TestDegradedGatewayRegistersItself(t *testing.T) {
 	link := redistest.NewLink(t, redistest.Options(t))
 	said := make(chan string, 1)
 	g := NewLimiter(slog.New(slog.DiscardHandler), WithFleet(FleetOptions{
-		Redis: link.Options(), Prefix: "test:" + uuid.NewString(), Absences: saidAlone{meter.NewStore(db), said},
+		Redis: link.Options(), Prefix: "test:" + uuid.NewString(), DegradedGateways: markedDegraded{meter.NewStore(db), said},
 	}))
 	ctx, stop := context.WithCancel(t.Context())
 	var runs sync.WaitGroup

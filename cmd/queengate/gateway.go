@@ -214,7 +214,7 @@ func (g *gateway) newProxy() error {
 		unsavedUsage = meter.NewFile(o.dir.Path("months.unsaved"))
 	}
 	if fleet != nil {
-		fleet.Absences = store
+		fleet.DegradedGateways = store
 		if o.dir != nil {
 			rememberFleet(fleet, o.dir, o.log)
 		}

@@ -6,12 +6,12 @@ import (
 )
 
 // Who says that it is alone is heard of for four seconds, and what was said an hour ago is not kept.
-func TestWhoIsAloneIsHeardOf(t *testing.T) {
+func TestDegradedGatewaysAreListed(t *testing.T) {
 	t.Parallel()
 	w := setup(t)
 	alone := func(want ...string) {
 		t.Helper()
-		got, err := w.Alone(t.Context())
+		got, err := w.Degraded(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -21,7 +21,7 @@ func TestWhoIsAloneIsHeardOf(t *testing.T) {
 	}
 	say := func(gateway string) {
 		t.Helper()
-		if err := w.SayAlone(t.Context(), gateway); err != nil {
+		if err := w.MarkDegraded(t.Context(), gateway); err != nil {
 			t.Fatal(err)
 		}
 	}
