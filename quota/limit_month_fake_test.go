@@ -17,7 +17,7 @@ type monthKey struct {
 }
 
 // fakeMonths is the control database: what meter.Store keeps there, in plain maps.
-type fakeMonths struct {
+type fakeMonthStore struct {
 	mu          sync.Mutex
 	rows        map[monthKey]map[string]int64
 	warned      map[monthKey]map[int]bool
@@ -31,17 +31,17 @@ type fakeMonths struct {
 
 var errDatabaseDown = errors.New("the database is unavailable")
 
-func newFakeMonths() *fakeMonths {
-	return &fakeMonths{rows: map[monthKey]map[string]int64{}, warned: map[monthKey]map[int]bool{}}
+func newFakeMonthStore() *fakeMonthStore {
+	return &fakeMonthStore{rows: map[monthKey]map[string]int64{}, warned: map[monthKey]map[int]bool{}}
 }
 
-func (f *fakeMonths) set(edit func(*fakeMonths)) {
+func (f *fakeMonthStore) set(edit func(*fakeMonthStore)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	edit(f)
 }
 
-func (f *fakeMonths) total(cluster uuid.UUID, m meter.Month) (total int64) {
+func (f *fakeMonthStore) total(cluster uuid.UUID, m meter.Month) (total int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, n := range f.rows[monthKey{cluster, m}] {
@@ -50,7 +50,7 @@ func (f *fakeMonths) total(cluster uuid.UUID, m meter.Month) (total int64) {
 	return total
 }
 
-func (f *fakeMonths) Load(_ context.Context, cluster uuid.UUID, m meter.Month) (map[string]int64, error) {
+func (f *fakeMonthStore) Load(_ context.Context, cluster uuid.UUID, m meter.Month) (map[string]int64, error) {
 	f.mu.Lock()
 	f.loads++
 	held := f.held
@@ -66,7 +66,7 @@ func (f *fakeMonths) Load(_ context.Context, cluster uuid.UUID, m meter.Month) (
 	return maps.Clone(f.rows[monthKey{cluster, m}]), nil
 }
 
-func (f *fakeMonths) Save(_ context.Context, gateway string, counts []meter.Count) (totals []int64, err error) {
+func (f *fakeMonthStore) Save(_ context.Context, gateway string, counts []meter.Count) (totals []int64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.down {
@@ -90,7 +90,7 @@ func (f *fakeMonths) Save(_ context.Context, gateway string, counts []meter.Coun
 	return totals, nil
 }
 
-func (f *fakeMonths) Warn(_ context.Context, w meter.Warning) (bool, error) {
+func (f *fakeMonthStore) Warn(_ context.Context, w meter.Warning) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.down {
@@ -108,4 +108,4 @@ func (f *fakeMonths) Warn(_ context.Context, w meter.Warning) (bool, error) {
 	return true, nil
 }
 
-func (f *fakeMonths) Fold(context.Context, meter.Month, int) (int64, error) { return 0, nil }
+func (f *fakeMonthStore) Fold(context.Context, meter.Month, int) (int64, error) { return 0, nil }

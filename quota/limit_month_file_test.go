@@ -20,14 +20,14 @@ type restarts struct {
 
 func newRestarts(t *testing.T) *restarts {
 	return &restarts{
-		&usageTest{t: t, months: newFakeMonths(), cluster: clusterWith(allowance(1000)), now: start},
+		&usageTest{t: t, months: newFakeMonthStore(), cluster: clusterWith(allowance(1000)), now: start},
 		filepath.Join(t.TempDir(), "months.unsaved"),
 	}
 }
 
 // start begins a run of the gateway.
 func (w *restarts) start() *Limiter {
-	g := NewLimiter(slog.New(slog.DiscardHandler), WithMonths(w.months), WithClock(w.clock), WithShelf(meter.NewFile(w.path)))
+	g := NewLimiter(slog.New(slog.DiscardHandler), WithMonthStore(w.months), WithClock(w.clock), WithUnsavedFile(meter.NewFile(w.path)))
 	g.epoch = start.Add(-time.Hour)
 	return g
 }
@@ -40,7 +40,7 @@ func (w *restarts) stop(g *Limiter) {
 	g.months.Run(ctx)
 }
 
-func (w *restarts) databaseDown(is bool) { w.months.set(func(f *fakeMonths) { f.down = is }) }
+func (w *restarts) databaseDown(is bool) { w.months.set(func(f *fakeMonthStore) { f.down = is }) }
 
 func (w *restarts) file() bool {
 	_, err := os.Stat(w.path)
@@ -77,14 +77,14 @@ func TestUnsavedUsageSurvivesAStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.databaseDown(false)
-	w.months.set(func(f *fakeMonths) { f.loseReplies = true })
+	w.months.set(func(f *fakeMonthStore) { f.loseReplies = true })
 	third := w.start()
 	w.offer(third, 7, 1)
 	w.stop(third)
 	if !w.file() {
 		t.Fatal("the file is gone before the save was confirmed")
 	}
-	w.months.set(func(f *fakeMonths) { f.loseReplies = false })
+	w.months.set(func(f *fakeMonthStore) { f.loseReplies = false })
 	w.stop(w.start())
 	w.saved(42)
 	if w.file() {

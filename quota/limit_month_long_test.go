@@ -82,7 +82,7 @@ func TestIdleGatewaysUsageSurvivesRedisDataLoss(t *testing.T) {
 					o.offer(idle, 1, 10)
 				}
 				o.pass(12 * time.Second) // it is idle, and all is told and saved
-				o.months.set(func(f *fakeMonths) { f.down = test.down })
+				o.months.set(func(f *fakeMonthStore) { f.down = test.down })
 				test.fault(o)
 				o.pass(test.beats)
 				for range 10 {

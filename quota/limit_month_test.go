@@ -22,7 +22,7 @@ type usageTest struct {
 	server   *redistest.Server // nil: the shared one
 	world    *fleetWorld       // nil: one gateway, without a fleet
 	limiters []*Limiter
-	months   *fakeMonths
+	months   *fakeMonthStore
 	cluster  *plans.Cluster
 	now      time.Time
 	random   *rand.Rand
@@ -34,7 +34,7 @@ func (o *usageTest) clock() time.Time { return o.now }
 // join adds a gateway.
 func (o *usageTest) join() *Limiter {
 	o.t.Helper()
-	options := []Option{WithMonths(o.months), WithClock(o.clock)}
+	options := []Option{WithMonthStore(o.months), WithClock(o.clock)}
 	var g *Limiter
 	if o.world == nil {
 		g = NewLimiter(slog.New(slog.DiscardHandler), options...)
@@ -51,7 +51,7 @@ func eachUsageTest(t *testing.T, private bool, plan func(*plans.Limits), test fu
 	t.Helper()
 	t.Parallel()
 	fresh := func(t *testing.T) *usageTest {
-		return &usageTest{t: t, months: newFakeMonths(), cluster: clusterWith(plan), now: start, random: rand.New(rand.NewPCG(3, 9))}
+		return &usageTest{t: t, months: newFakeMonthStore(), cluster: clusterWith(plan), now: start, random: rand.New(rand.NewPCG(3, 9))}
 	}
 	if len(sizes) == 0 {
 		sizes = fleetSizes
@@ -206,7 +206,7 @@ func TestConcurrentPushesWaitForLostMonthlyUsage(t *testing.T) {
 		o.pass(2 * time.Second)
 		o.server.Do("FLUSHALL")
 		held := make(chan struct{})
-		o.months.set(func(f *fakeMonths) { f.held = held })
+		o.months.set(func(f *fakeMonthStore) { f.held = held })
 		var crowd sync.WaitGroup
 		var letIn atomic.Int64
 		const size = 8
@@ -269,16 +269,16 @@ func TestMonthlyUsageIsCountedDuringADatabaseOutage(t *testing.T) {
 	eachUsageTest(t, false, allowance(300), func(t *testing.T, o *usageTest) {
 		o.offer(o.limiters[0], 50, 10)
 		o.pass(time.Second)
-		o.months.set(func(f *fakeMonths) { f.loseReplies = true })
+		o.months.set(func(f *fakeMonthStore) { f.loseReplies = true })
 		o.offer(o.limiters[0], 50, 10)
 		o.pass(2 * time.Second)
-		o.months.set(func(f *fakeMonths) { f.down, f.loseReplies = true, false })
+		o.months.set(func(f *fakeMonthStore) { f.down, f.loseReplies = true, false })
 		o.join() // it cannot ask the database
 		for _, g := range o.limiters {
 			o.offer(g, 10, 10)
 		}
 		for second := range 10 {
-			o.months.set(func(f *fakeMonths) { f.down = second < 2 })
+			o.months.set(func(f *fakeMonthStore) { f.down = second < 2 })
 			for _, g := range o.limiters {
 				if !o.offer(g, 1, 10) {
 					t.Fatalf("a push was refused in second %d", second)
@@ -383,7 +383,7 @@ func TestMonthlyWarningIsRaisedOncePerFleet(t *testing.T) {
 	eachUsageTest(t, false, allowance(100), func(t *testing.T, o *usageTest) {
 		said := func() (percents []int) {
 			o.pass(time.Second)
-			o.months.set(func(f *fakeMonths) {
+			o.months.set(func(f *fakeMonthStore) {
 				for _, w := range f.told {
 					percents = append(percents, w.Percent)
 				}
@@ -403,10 +403,10 @@ func TestMonthlyWarningIsRaisedOncePerFleet(t *testing.T) {
 		want("80 of 100", 80)
 		o.offer(g, 5, 10)
 		want("85 of 100", 80)
-		o.months.set(func(f *fakeMonths) { f.down = true })
+		o.months.set(func(f *fakeMonthStore) { f.down = true })
 		o.offer(g, 15, 10)
 		want("the database is down", 80)
-		o.months.set(func(f *fakeMonths) { f.down = false })
+		o.months.set(func(f *fakeMonthStore) { f.down = false })
 		want("100 of 100", 80, 90, 100)
 		for _, g := range o.limiters {
 			o.offer(g, 1, 10)

@@ -171,7 +171,7 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 	for _, leases := range []bool{false, true} {
 		t.Run(fmt.Sprintf("leases %v", leases), func(t *testing.T) {
 			w := newFleetWorld(t, server.Options(), leases)
-			g := w.limiter(nil, WithMonths(newFakeMonths()))
+			g := w.limiter(nil, WithMonthStore(newFakeMonthStore()))
 			client := redis.NewClient(server.Options())
 			t.Cleanup(func() { _ = client.Close() })
 			d := &double{t: t, client: client, from: w.prefix, to: "double:" + w.prefix}

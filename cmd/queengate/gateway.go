@@ -209,7 +209,7 @@ func (g *gateway) newProxy() error {
 	g.metrics.MustRegister(g.cache)
 
 	store := meter.NewStore(o.pool)
-	var unsavedUsage quota.Shelf
+	var unsavedUsage quota.UnsavedFile
 	if o.dir != nil {
 		unsavedUsage = meter.NewFile(o.dir.Path("months.unsaved"))
 	}
@@ -221,7 +221,7 @@ func (g *gateway) newProxy() error {
 	}
 	g.proxy, err = proxy.New(proxy.Options{
 		Config: cfg, Log: o.log, Cache: g.cache, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,
-		Fleet: fleet, Peers: store, Months: store, Shelf: unsavedUsage, Lineage: g.lineage.Claim,
+		Fleet: fleet, Peers: store, MonthStore: store, UnsavedFile: unsavedUsage, Lineage: g.lineage.Claim,
 	})
 	if err != nil {
 		return usageError{err}

@@ -57,7 +57,7 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 
 	for range 3 {
 		now := end.Add(-time.Second)
-		limiter := quota.NewLimiter(log, quota.WithMonths(store), quota.WithClock(func() time.Time { return now }))
+		limiter := quota.NewLimiter(log, quota.WithMonthStore(store), quota.WithClock(func() time.Time { return now }))
 		journal, err := meter.OpenJournal(log, store, t.TempDir(), limiter.Name(), prometheus.NewRegistry())
 		noError(t, err)
 		push := func(plan *plans.Cluster, messages int, takes time.Duration) {
