@@ -14,7 +14,7 @@
 //
 // Pass every refusal to DelayRefusal. A refusal on queues or partitions may be stale: if Recount returns true,
 // call Admit once more. Report a deleted queue with QueueDeleted, a broker's 403 quota_exceeded with Resync, storage
-// measurements with Measured (see UsageDuty) and a deleted cluster with Forget. Run evicts idle clusters and saves
+// measurements with Measured (see ClustersToMeasure) and a deleted cluster with Forget. Run evicts idle clusters and saves
 // monthly usage.
 //
 // # Following a refusal

@@ -324,7 +324,7 @@ func TestOneGatewayMeasuresForTheFleet(t *testing.T) {
 	round := func(alive ...int) (asked []int) {
 		t.Helper()
 		for _, i := range alive {
-			ids, since := limiters[i].UsageDuty(context.Background(), "c1", clusters[i:i+1], interval)
+			ids, since := limiters[i].ClustersToMeasure(context.Background(), "c1", clusters[i:i+1], interval)
 			if !since.Equal(now) {
 				t.Fatalf("the measure is of %v, want %v", since, now)
 			}
@@ -354,12 +354,12 @@ func TestOneGatewayMeasuresForTheFleet(t *testing.T) {
 	limiters[1].UsageFailed(context.Background(), "c1")
 	want(round(2, 1), 2)
 	now = now.Add(2 * time.Minute)
-	ids, _ := limiters[2].UsageDuty(context.Background(), "c1", clusters[2:], interval)
+	ids, _ := limiters[2].ClustersToMeasure(context.Background(), "c1", clusters[2:], interval)
 	if len(ids) != 1 || ids[0] != clusters[2] {
 		t.Errorf("after two minutes %v are asked for, want only what is in use", ids)
 	}
 	limiters[0].fleet().pipe.Fail(redispipe.ErrUnavailable)
-	ids, since := limiters[0].UsageDuty(context.Background(), "c1", clusters[:1], interval)
+	ids, since := limiters[0].ClustersToMeasure(context.Background(), "c1", clusters[:1], interval)
 	if len(ids) != 1 || !since.IsZero() {
 		t.Errorf("without Redis a gateway asks for %v as of %v, want its own", ids, since)
 	}

@@ -45,8 +45,8 @@ func rememberFleet(o *quota.FleetOptions, dir *datadir.Dir, log *slog.Logger) {
 func fleetHealth(limiter *quota.Limiter) obs.Health {
 	return func(context.Context) (string, error) {
 		if problem := limiter.FleetStatus().Problem; problem != "" {
-			return obs.Degraded(limiter.Standing() + "; " + problem), nil
+			return obs.Degraded(limiter.Summary() + "; " + problem), nil
 		}
-		return limiter.Standing(), nil
+		return limiter.Summary(), nil
 	}
 }
