@@ -28,7 +28,7 @@ func TestAuditNamesTokensAndUnknownOutcomes(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.json")
 	entries, p := audit.New(slog.New(slog.DiscardHandler), pool, file), newProvider(t)
 	w := setup(t, options{
-		audit: entries, foreign: p.foreign(),
+		audit: entries, external: p.external(),
 		contents: func(w *world) {
 			issuer := p.issuer(w)
 			issuer.Rules[0].Roles = []plans.Role{plans.RoleAdmin}

@@ -59,10 +59,10 @@ func (p *provider) turn(kid string) {
 	p.set.Store(&set)
 }
 
-func (p *provider) foreign() *auth.ForeignConfig {
+func (p *provider) external() *auth.ExternalConfig {
 	roots := x509.NewCertPool()
 	roots.AddCert(p.Certificate())
-	return &auth.ForeignConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}})}
+	return &auth.ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}})}
 }
 
 // issuer is the provider as acme believes it: jobs of orders may do all but manage.
@@ -89,7 +89,7 @@ func (p *provider) token(job string) string {
 func setupIssuer(t testing.TB, o options) (*world, *provider) {
 	t.Helper()
 	p := newProvider(t)
-	o.foreign = p.foreign()
+	o.external = p.external()
 	o.contents = func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} }
 	return setup(t, o), p
 }
@@ -187,9 +187,9 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 			t.Parallel()
 			address, parked, ended := parking(t)
 			p := newProvider(t)
-			foreign := p.foreign()
-			foreign.Refresh = time.Millisecond // due whenever one looks
-			w := setup(t, options{address: address, foreign: foreign, contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} }})
+			external := p.external()
+			external.Refresh = time.Millisecond // due whenever one looks
+			w := setup(t, options{address: address, external: external, contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} }})
 			conn := w.dial()
 			conn.send(strings.Replace(w.head("GET", waiting), w.key, p.token("orders"), 1))
 			await(t, parked)
@@ -206,7 +206,7 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 		address, parked, release := releasing(t)
 		p := newProvider(t)
 		w := setup(t, options{
-			address: address, foreign: p.foreign(), contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} },
+			address: address, external: p.external(), contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} },
 		})
 		conn := w.dial()
 		conn.send(strings.Replace(w.head("GET", waiting), w.key, p.token("orders"), 1))

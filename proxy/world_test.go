@@ -82,7 +82,7 @@ type options struct {
 	contents func(w *world)
 	broker   fasthttp.RequestHandler
 	address  string // of the broker, instead of a scripted one
-	foreign  *auth.ForeignConfig
+	external *auth.ExternalConfig
 	fleet    *quota.FleetOptions
 	tracer   *tracing.Tracer
 	mounts   []Mount
@@ -130,7 +130,7 @@ func setup(t testing.TB, o options) *world {
 	if o.config != nil {
 		o.config(&cfg)
 	}
-	verifier, err := auth.New(auth.Config{Issuer: tokenIssuer, Keys: []auth.KeyConfig{{KID: "k", Alg: "HS256", Secret: tokenSecret}}, Foreign: o.foreign})
+	verifier, err := auth.New(auth.Config{Issuer: tokenIssuer, Keys: []auth.KeyConfig{{KID: "k", Alg: "HS256", Secret: tokenSecret}}, External: o.external})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -244,10 +244,10 @@ func (g *gateway) newVerifier() (*auth.Verifier, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Foreign, err = g.config.Gateway.TenantIssuers(); err != nil {
+	if cfg.External, err = g.config.Gateway.TenantIssuers(); err != nil {
 		return nil, err
 	}
-	cfg.Foreign.Log, cfg.Foreign.Metrics = g.options.log.With("part", "auth"), g.metrics
+	cfg.External.Log, cfg.External.Metrics = g.options.log.With("part", "auth"), g.metrics
 	return auth.New(cfg)
 }
 

@@ -8,11 +8,11 @@ import (
 	"github.com/queengate/queengate/plans"
 )
 
-// Principal is who asks. Exactly one of Key, User and Foreign is set.
+// Principal is who asks. Exactly one of Key, User and External is set.
 type Principal struct {
-	Key     *plans.Key
-	User    uuid.UUID
-	Foreign *Foreign
+	Key      *plans.Key
+	User     uuid.UUID
+	External *External
 
 	// Of tokens:
 	JTI     string       // what its revocation is filed under; "" for a tenant's issuer that gives none
@@ -30,8 +30,8 @@ type Principal struct {
 	Scope string
 }
 
-// Foreign is the bearer of a token by an issuer of the tenant's own. Immutable.
-type Foreign struct {
+// External is the bearer of a token by an issuer of the tenant's own. Immutable.
+type External struct {
 	Issuer  *plans.Issuer
 	Subject string             // "sub" of the token
 	Rules   []*plans.ClaimRule // that the token meets
@@ -46,8 +46,8 @@ func (p *Principal) Subject() string {
 	switch {
 	case p.Key != nil:
 		return p.Key.PublicID
-	case p.Foreign != nil:
-		return p.Foreign.Issuer.Name + ":" + p.Foreign.Subject
+	case p.External != nil:
+		return p.External.Issuer.Name + ":" + p.External.Subject
 	}
 	return p.User.String()
 }

@@ -13,7 +13,7 @@ func (p *Principal) Restricted() bool {
 	if p.Key != nil {
 		return p.Key.Only != nil
 	}
-	return p.Foreign != nil && slices.ContainsFunc(p.Foreign.Rules, func(r *plans.ClaimRule) bool { return r.Only != nil })
+	return p.External != nil && slices.ContainsFunc(p.External.Rules, func(r *plans.ClaimRule) bool { return r.Only != nil })
 }
 
 // AllowNeed is Allow for a principal that is Restricted: its restricted rights count if they have the name in n.
@@ -44,11 +44,11 @@ func (p *Principal) holdsNamed(c *plans.Cluster, need grant, n restrict.Need) er
 		}
 		return nil
 	}
-	if p.Foreign == nil || p.Foreign.Issuer.Tenant != c.TenantID {
+	if p.External == nil || p.External.Issuer.Tenant != c.TenantID {
 		return errOtherCluster
 	}
 	hasRight := false
-	for _, r := range p.Foreign.Rules {
+	for _, r := range p.External.Rules {
 		if r.Covers(c) && (r.Scopes.Has(need.scopes) || rolesOf(r.Roles...)&need.roles != 0) {
 			if n.MetBy(r.Only) {
 				return nil

@@ -85,7 +85,7 @@ func TestRevocationsReachTokensOfOurs(t *testing.T) {
 			c.change(w)
 			snap := w.snapshot()
 			p, err := v.Verify(snap, r)
-			if got := v.Stands(snap, &first, w.cluster.TenantID, now); got != (err == nil) {
+			if got := v.StillValid(snap, &first, w.cluster.TenantID, now); got != (err == nil) {
 				t.Errorf("what was believed stands: %v, and now: %v", got, err)
 			}
 			if err == nil {
@@ -112,7 +112,7 @@ func TestATenantsCutOffCountsWhereTheTokenSaysItGoes(t *testing.T) {
 	}
 }
 
-func TestStandsForKeys(t *testing.T) {
+func TestStillValidForKeys(t *testing.T) {
 	t.Parallel()
 	v, w := mustNew(t, Config{}), setup()
 	k := w.addKey(oldKey, func(k *plans.Key) { k.ExpiresAt = now.Add(time.Hour) })
@@ -120,14 +120,14 @@ func TestStandsForKeys(t *testing.T) {
 	if err != nil || !p.Ends.Equal(k.ExpiresAt) {
 		t.Fatalf("%+v, %v", p, err)
 	}
-	if !v.Stands(w.snapshot(), &p, uuid.Nil, now.Add(time.Hour-1)) {
+	if !v.StillValid(w.snapshot(), &p, uuid.Nil, now.Add(time.Hour-1)) {
 		t.Error("not to its end")
 	}
-	if v.Stands(w.snapshot(), &p, uuid.Nil, now.Add(time.Hour)) {
+	if v.StillValid(w.snapshot(), &p, uuid.Nil, now.Add(time.Hour)) {
 		t.Error("beyond its end")
 	}
 	w.contents.Keys = nil
-	if v.Stands(w.snapshot(), &p, uuid.Nil, now) {
+	if v.StillValid(w.snapshot(), &p, uuid.Nil, now) {
 		t.Error("after it was revoked")
 	}
 }

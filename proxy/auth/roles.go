@@ -119,7 +119,7 @@ func SeesPayloads(snap *plans.Snapshot, p *Principal, c *plans.Cluster) bool {
 
 // holds returns nil if the principal has one of the grant's scopes or roles on the cluster, and otherwise wire.Forbidden.
 func (p *Principal) holds(snap *plans.Snapshot, c *plans.Cluster, need grant) error {
-	if p.Key != nil || p.Foreign != nil { // their rights may be restricted to some queues; see restricted.go
+	if p.Key != nil || p.External != nil { // their rights may be restricted to some queues; see restricted.go
 		return p.holdsNamed(c, need, restrict.Need{List: restrict.Unrestricted})
 	}
 	if p.Cluster != uuid.Nil && p.Cluster != c.ID {

@@ -71,7 +71,7 @@ func TestWhoSeesPayloads(t *testing.T) {
 			t.Errorf("a key with scope %s sees payloads of another cluster", scope)
 		}
 		rule := &plans.ClaimRule{Scopes: plans.ParseScopes([]string{scope})}
-		p = &Principal{Foreign: &Foreign{Issuer: &plans.Issuer{Tenant: w.cluster.TenantID}, Rules: []*plans.ClaimRule{rule}}}
+		p = &Principal{External: &External{Issuer: &plans.Issuer{Tenant: w.cluster.TenantID}, Rules: []*plans.ClaimRule{rule}}}
 		if got, want := SeesPayloads(w.snapshot(), p, w.cluster), strings.Contains(scopes, " "+scope+" "); got != want {
 			t.Errorf("a token whose rule gives scope %s sees payloads: %v", scope, got)
 		}

@@ -93,8 +93,8 @@ func (v *Verifier) parseToken(snap *plans.Snapshot, token string, r *Request) (*
 	if issuer == dashboardIssuer || issuer == scopedIssuer {
 		return v.parseDashboard(token, r.Now)
 	}
-	if i := snap.Issuer(r.Tenant, issuer); i != nil && v.foreign != nil {
-		return v.parseForeign(i, token, r)
+	if i := snap.Issuer(r.Tenant, issuer); i != nil && v.external != nil {
+		return v.parseExternal(i, token, r)
 	}
 	return nil, bearer.Refuse(bearer.WrongIssuer, nil)
 }

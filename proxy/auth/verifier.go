@@ -19,12 +19,12 @@ import (
 
 // Config says which tokens are believed. Without Keys there are only API keys and the tokens of tenants' issuers.
 type Config struct {
-	Issuer   string         // "iss" of our own tokens, exactly; required when there are keys
-	Audience string         // when set, "aud" of our own tokens must contain it
-	Leeway   time.Duration  // clock difference granted to exp, nbf and iat; 0 means 30 s
-	Keys     []KeyConfig    // several are valid at once, so that keys can be rotated
-	Sessions int            // verified tokens remembered; 0 means 16384; rounded up to a power of two
-	Foreign  *ForeignConfig // nil: tenants' issuers are not believed
+	Issuer   string          // "iss" of our own tokens, exactly; required when there are keys
+	Audience string          // when set, "aud" of our own tokens must contain it
+	Leeway   time.Duration   // clock difference granted to exp, nbf and iat; 0 means 30 s
+	Keys     []KeyConfig     // several are valid at once, so that keys can be rotated
+	Sessions int             // verified tokens remembered; 0 means 16384; rounded up to a power of two
+	External *ExternalConfig // nil: tenants' issuers are not believed
 }
 
 const defaultSessions = 16384
@@ -33,7 +33,7 @@ const defaultSessions = 16384
 type Verifier struct {
 	issuer   string           // of our own tokens
 	tokens   *bearer.Verifier // of our own; nil: there are none
-	foreign  *sources         // of keys of tenants' issuers; nil: there are none
+	external *sources         // of keys of tenants' issuers; nil: there are none
 	leeway   time.Duration
 	sessions *bearer.Cache[session]
 
@@ -48,8 +48,8 @@ type Request struct {
 	// for none. Tokens of that tenant's issuers are believed, and of nobody else's.
 	Tenant uuid.UUID
 	Now    time.Time
-	// Prompt: do not wait for keys that would have to be fetched.
-	Prompt bool
+	// NoWait: do not wait for keys that would have to be fetched.
+	NoWait bool
 }
 
 // New returns a Verifier, or all problems of the configuration joined.
@@ -90,8 +90,8 @@ func New(cfg Config) (*Verifier, error) {
 		return nil, err
 	}
 	v := &Verifier{issuer: cfg.Issuer, leeway: tokens.Leeway, sessions: sessions}
-	if cfg.Foreign != nil {
-		v.foreign = newSources(*cfg.Foreign)
+	if cfg.External != nil {
+		v.external = newSources(*cfg.External)
 	}
 	if len(ring) == 0 {
 		return v, nil
@@ -115,8 +115,8 @@ func KeyUnknown(e *wire.Error) bool { return e == errKeyUnknown }
 // Run keeps the keys of tenants' issuers fresh until ctx ends. Without it they are fetched when a token asks for them, and
 // used until they are too old.
 func (v *Verifier) Run(ctx context.Context) error {
-	if v.foreign != nil {
-		v.foreign.run(ctx)
+	if v.external != nil {
+		v.external.run(ctx)
 	}
 	<-ctx.Done()
 	return nil
@@ -125,14 +125,14 @@ func (v *Verifier) Run(ctx context.Context) error {
 // OnKeysChanged registers f to be called when the keys of a tenant's issuer have changed, without a lock held. Before the
 // Verifier is used only.
 func (v *Verifier) OnKeysChanged(f func()) {
-	if v.foreign != nil {
-		v.foreign.changed = f
+	if v.external != nil {
+		v.external.changed = f
 	}
 }
 
 // Verify returns the principal of a credential; every failure is wire.Unauthorized, wire.KeyExpired or wire.Forbidden
 // (address not allowed) and costs no database access. It blocks only for a token of a tenant's issuer whose keys are not
-// there, for one fetch at most, and never if the request is Prompt.
+// there, for one fetch at most, and never if the request has NoWait.
 //
 // A key, and a token that was verified before, cost no allocation; nothing returned aliases the request.
 func (v *Verifier) Verify(snap *plans.Snapshot, r Request) (Principal, error) {
@@ -143,9 +143,9 @@ func (v *Verifier) Verify(snap *plans.Snapshot, r Request) (Principal, error) {
 	return v.verifyToken(snap, credential, &r)
 }
 
-// Stands reports whether a principal that was believed on a cluster of the tenant would be believed at a later time and by
+// StillValid reports whether a principal that was believed on a cluster of the tenant would be believed at a later time and by
 // a later snapshot. If not, the credential must be verified again, which may find it good all the same. It does not block.
-func (v *Verifier) Stands(snap *plans.Snapshot, p *Principal, tenant uuid.UUID, now time.Time) bool {
+func (v *Verifier) StillValid(snap *plans.Snapshot, p *Principal, tenant uuid.UUID, now time.Time) bool {
 	switch {
 	case !p.Ends.IsZero() && !now.Before(p.Ends):
 		return false
@@ -208,7 +208,7 @@ func (v *Verifier) verifyToken(snap *plans.Snapshot, credential []byte, r *Reque
 			return Principal{}, wire.Wrap(wire.Unauthorized, fmt.Errorf("verify token: %w", err))
 		}
 		var owner uuid.UUID // our own tokens are valid on any tenant's host, so they must not count as that tenant's
-		if s.principal.Foreign != nil {
+		if s.principal.External != nil {
 			owner = r.Tenant
 		}
 		v.sessions.Put(owner, token, *s, r.Now, s.principal.Ends)
@@ -226,7 +226,7 @@ func (v *Verifier) verifyToken(snap *plans.Snapshot, credential []byte, r *Reque
 // current reports whether what a token was believed by is as it was: its issuer is the tenant's, with the same rules and
 // the same keys. A token of ours depends on nothing of that kind.
 func (p *Principal) current(snap *plans.Snapshot, tenant uuid.UUID, now time.Time) bool {
-	f := p.Foreign
+	f := p.External
 	return f == nil || snap.Issuer(tenant, f.Issuer.URL) == f.Issuer && f.source.stillServes(f.generation, now)
 }
 
@@ -242,7 +242,7 @@ func (p *Principal) revoked(snap *plans.Snapshot, tenant uuid.UUID) bool {
 	if p.issuedBefore(snap.TokensSince(tenant, "")) {
 		return true
 	}
-	if f := p.Foreign; f != nil {
+	if f := p.External; f != nil {
 		return p.issuedBefore(snap.TokensSince(f.Issuer.ID, "")) || p.issuedBefore(snap.TokensSince(f.Issuer.ID, f.Subject))
 	}
 	return p.issuedBefore(snap.TokensSince(p.User, ""))

@@ -101,7 +101,7 @@ func (g *guarded) startGateway(i int, cellKey ed25519.PrivateKey) {
 	roots.AddCert(g.provider.Certificate())
 	verifier, err := auth.New(auth.Config{
 		Issuer: sessionIssuer, Keys: []auth.KeyConfig{{KID: "s", Alg: "HS256", Secret: sessionSecret}},
-		Foreign: &auth.ForeignConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{
+		External: &auth.ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{
 			Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 		})},
 	})

@@ -154,13 +154,13 @@ func (c *Gateway) SessionTokens() (auth.Config, error) {
 }
 
 // TenantIssuers returns how the keys of tenants' issuers are fetched.
-func (c *Gateway) TenantIssuers() (*auth.ForeignConfig, error) {
+func (c *Gateway) TenantIssuers() (*auth.ExternalConfig, error) {
 	networks, err := parseNetworks("gateway.issuer_networks", c.IssuerNetworks)
 	errs := []error{err}
 	if c.IssuerMaxAge < c.IssuerRefresh {
 		errs = append(errs, fmt.Errorf("gateway.issuer_max_age = %v: want at least gateway.issuer_refresh = %v", c.IssuerMaxAge, c.IssuerRefresh))
 	}
-	return &auth.ForeignConfig{
+	return &auth.ExternalConfig{
 		Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Networks: networks}), Refresh: c.IssuerRefresh, MaxAge: c.IssuerMaxAge,
 	}, errors.Join(errs...)
 }

@@ -104,14 +104,14 @@ func (p *provider) serve(broken bool, keys ...map[string]any) {
 	p.broken, p.keys = broken, keys
 }
 
-func (p *provider) foreign() *ForeignConfig {
+func (p *provider) external() *ExternalConfig {
 	roots := x509.NewCertPool()
 	roots.AddCert(p.Certificate())
-	return &ForeignConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}})}
+	return &ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}})}
 }
 
 // foreignWorld is two tenants of which the first believes a provider.
-type foreignWorld struct {
+type externalWorld struct {
 	*world
 	provider *provider
 	verifier *Verifier
@@ -119,12 +119,12 @@ type foreignWorld struct {
 	rival    uuid.UUID // a tenant that believes nobody
 }
 
-func setupForeign(t testing.TB) *foreignWorld {
+func setupExternal(t testing.TB) *externalWorld {
 	t.Helper()
-	w := &foreignWorld{world: setup(), rival: uuid.New()}
+	w := &externalWorld{world: setup(), rival: uuid.New()}
 	w.provider = newProvider(t, jwkOf("rs", &keys().rsa.PublicKey), jwkOf("es", &signers().es.PublicKey), jwkOf("ed", keys().ed.Public()))
 	cfg := config()
-	cfg.Foreign = w.provider.foreign()
+	cfg.External = w.provider.external()
 	w.verifier = mustNew(t, cfg)
 	w.cluster.TenantID, w.other.TenantID = uuid.New(), w.rival
 	w.issuer = &plans.Issuer{
@@ -137,7 +137,7 @@ func setupForeign(t testing.TB) *foreignWorld {
 }
 
 // claims are good ones, changed by pairs of a name and a value; nil removes.
-func (w *foreignWorld) claims(pairs ...any) jwt.MapClaims {
+func (w *externalWorld) claims(pairs ...any) jwt.MapClaims {
 	c := jwt.MapClaims{
 		"iss": w.provider.URL, "aud": []string{"else", "queengate"}, "sub": "repo:acme/orders", "jti": "job-1",
 		"iat": now.Unix(), "exp": now.Add(time.Hour).Unix(), "repository": "acme/orders",
@@ -152,20 +152,20 @@ func (w *foreignWorld) claims(pairs ...any) jwt.MapClaims {
 	return c
 }
 
-func (w *foreignWorld) es(t testing.TB, pairs ...any) string {
+func (w *externalWorld) es(t testing.TB, pairs ...any) string {
 	t.Helper()
 	return sign(t, jwt.SigningMethodES256, "es", signers().es, w.claims(pairs...))
 }
 
 // ask verifies a token on a cluster of the tenant that believes the provider.
-func (w *foreignWorld) ask(token string, at time.Time) (Principal, error) {
+func (w *externalWorld) ask(token string, at time.Time) (Principal, error) {
 	return w.verifier.Verify(w.snapshot(), Request{Authorization: []byte("Bearer " + token), Tenant: w.cluster.TenantID, Now: at})
 }
 
 func TestTokensOfATenantsIssuer(t *testing.T) {
 	t.Parallel()
 	rs, es, ed := jwt.SigningMethodRS256, jwt.SigningMethodES256, jwt.SigningMethodEdDSA
-	w := setupForeign(t)
+	w := setupExternal(t)
 	none := func(header string) string {
 		body, err := json.Marshal(w.claims())
 		if err != nil {
@@ -232,7 +232,7 @@ func TestTokensOfATenantsIssuer(t *testing.T) {
 			t.Parallel()
 			for _, use := range []string{"first", "second"} {
 				p, err := w.ask(c.token, now)
-				if c.ok && (err != nil || p.Foreign == nil || p.Foreign.Issuer != w.issuer || p.User != uuid.Nil || p.Key != nil || p.Roles != nil || p.Cluster != uuid.Nil) {
+				if c.ok && (err != nil || p.External == nil || p.External.Issuer != w.issuer || p.User != uuid.Nil || p.Key != nil || p.Roles != nil || p.Cluster != uuid.Nil) {
 					t.Errorf("%s use: %+v, %v", use, p, err)
 				}
 				if !c.ok && codeOf(err) != wire.Unauthorized {
@@ -261,7 +261,7 @@ func TestTokensOfATenantsIssuer(t *testing.T) {
 // TestIssuersCountForTheirTenantAlone: a good token is nobody's at any other place, remembered or not.
 func TestIssuersCountForTheirTenantAlone(t *testing.T) {
 	t.Parallel()
-	w := setupForeign(t)
+	w := setupExternal(t)
 	token := w.es(t)
 	elsewhere := func(tenant uuid.UUID) error {
 		_, err := w.verifier.Verify(w.snapshot(), Request{Authorization: []byte(token), Tenant: tenant, Now: now})
@@ -287,7 +287,7 @@ func TestIssuersCountForTheirTenantAlone(t *testing.T) {
 	theirs.ID, theirs.Tenant, theirs.Name, theirs.Rules = uuid.New(), w.rival, "github", nil
 	w.contents.Issuers = append(w.contents.Issuers, &theirs)
 	p, err := w.verifier.Verify(w.snapshot(), Request{Authorization: []byte(token), Tenant: w.rival, Now: now})
-	if err != nil || p.Foreign.Issuer != &theirs || p.Subject() != "github:repo:acme/orders" || codeOf(Allow(w.snapshot(), &p, w.other, wire.ClassProduce)) != wire.Forbidden {
+	if err != nil || p.External.Issuer != &theirs || p.Subject() != "github:repo:acme/orders" || codeOf(Allow(w.snapshot(), &p, w.other, wire.ClassProduce)) != wire.Forbidden {
 		t.Errorf("believed by both: %+v, %v", p, err)
 	}
 }
@@ -302,7 +302,7 @@ func TestRulesGiveRolesAndScopes(t *testing.T) {
 	consumer := plans.ClaimRule{Roles: []plans.Role{plans.RoleConsumer}}
 	viewer := plans.ClaimRule{Roles: []plans.Role{plans.RoleViewer}}
 	classes := map[string]wire.Class{"p": wire.ClassProduce, "c": wire.ClassConsume, "r": wire.ClassRead, "a": wire.ClassQueueAdmin}
-	w := setupForeign(t)
+	w := setupExternal(t)
 	for rule, c := range map[string]struct {
 		rules  []plans.ClaimRule
 		claims []any
@@ -354,45 +354,47 @@ func TestRulesGiveRolesAndScopes(t *testing.T) {
 // every kind of revocation.
 func TestWhatAnIssuersTokenRestsOnIsAskedEveryTime(t *testing.T) {
 	t.Parallel()
-	changed := func(f func(*plans.Issuer)) func(*foreignWorld) {
-		return func(w *foreignWorld) {
+	changed := func(f func(*plans.Issuer)) func(*externalWorld) {
+		return func(w *externalWorld) {
 			i := *w.issuer
 			f(&i)
 			w.contents.Issuers = []*plans.Issuer{&i}
 		}
 	}
-	cut := func(cut func(*foreignWorld) plans.Cutoff) func(*foreignWorld) {
-		return func(w *foreignWorld) {
+	cut := func(cut func(*externalWorld) plans.Cutoff) func(*externalWorld) {
+		return func(w *externalWorld) {
 			c := cut(w)
 			c.Before = cmpTime(c.Before, now.Add(time.Nanosecond))
 			w.contents.Cutoffs = append(w.contents.Cutoffs, c)
 		}
 	}
 	for rule, c := range map[string]struct {
-		change func(*foreignWorld)
+		change func(*externalWorld)
 		want   wire.Code
 	}{
-		"nothing":                     {func(*foreignWorld) {}, ""},
-		"the issuer is gone":          {func(w *foreignWorld) { w.contents.Issuers = nil }, wire.Unauthorized},
-		"another audience":            {changed(func(i *plans.Issuer) { i.Audience = "another" }), wire.Unauthorized},
-		"another algorithm":           {changed(func(i *plans.Issuer) { i.Algorithms = []string{"RS256"} }), wire.Unauthorized},
-		"other rules":                 {changed(func(i *plans.Issuer) { i.Rules = nil }), wire.Forbidden},
-		"the same, written again":     {changed(func(*plans.Issuer) {}), ""},
-		"the token":                   {func(w *foreignWorld) { w.contents.Revoked = []string{issuedID(w.issuer, "job-1")} }, wire.Unauthorized},
-		"a token of ours of that id":  {func(w *foreignWorld) { w.contents.Revoked = []string{"job-1"} }, ""},
-		"another issuer's of that id": {func(w *foreignWorld) { w.contents.Revoked = []string{issuedID(&plans.Issuer{ID: uuid.New()}, "job-1")} }, ""},
-		"the subject":                 {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/orders"} }), wire.Unauthorized},
-		"another subject":             {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/other"} }), ""},
-		"all of the issuer":           {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID} }), wire.Unauthorized},
-		"all of the tenant":           {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.cluster.TenantID} }), wire.Unauthorized},
-		"all of another tenant":       {cut(func(w *foreignWorld) plans.Cutoff { return plans.Cutoff{Of: w.rival} }), ""},
-		"the subject, up to its instant": {cut(func(w *foreignWorld) plans.Cutoff {
+		"nothing":                    {func(*externalWorld) {}, ""},
+		"the issuer is gone":         {func(w *externalWorld) { w.contents.Issuers = nil }, wire.Unauthorized},
+		"another audience":           {changed(func(i *plans.Issuer) { i.Audience = "another" }), wire.Unauthorized},
+		"another algorithm":          {changed(func(i *plans.Issuer) { i.Algorithms = []string{"RS256"} }), wire.Unauthorized},
+		"other rules":                {changed(func(i *plans.Issuer) { i.Rules = nil }), wire.Forbidden},
+		"the same, written again":    {changed(func(*plans.Issuer) {}), ""},
+		"the token":                  {func(w *externalWorld) { w.contents.Revoked = []string{issuedID(w.issuer, "job-1")} }, wire.Unauthorized},
+		"a token of ours of that id": {func(w *externalWorld) { w.contents.Revoked = []string{"job-1"} }, ""},
+		"another issuer's of that id": {func(w *externalWorld) {
+			w.contents.Revoked = []string{issuedID(&plans.Issuer{ID: uuid.New()}, "job-1")}
+		}, ""},
+		"the subject":           {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/orders"} }), wire.Unauthorized},
+		"another subject":       {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/other"} }), ""},
+		"all of the issuer":     {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID} }), wire.Unauthorized},
+		"all of the tenant":     {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.cluster.TenantID} }), wire.Unauthorized},
+		"all of another tenant": {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.rival} }), ""},
+		"the subject, up to its instant": {cut(func(w *externalWorld) plans.Cutoff {
 			return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/orders", Before: now}
 		}), ""},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
-			w := setupForeign(t)
+			w := setupExternal(t)
 			token := w.es(t)
 			first, err := w.ask(token, now)
 			if err != nil {
@@ -407,14 +409,14 @@ func TestWhatAnIssuersTokenRestsOnIsAskedEveryTime(t *testing.T) {
 			if got := codeOf(err); got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
-			if w.verifier.Stands(snap, &first, w.cluster.TenantID, now) && c.want != "" {
+			if w.verifier.StillValid(snap, &first, w.cluster.TenantID, now) && c.want != "" {
 				t.Error("what was believed before still stands")
 			}
 		})
 	}
 	t.Run("a token that does not say when it was issued", func(t *testing.T) {
 		t.Parallel()
-		w := setupForeign(t)
+		w := setupExternal(t)
 		w.contents.Cutoffs = []plans.Cutoff{{Of: w.issuer.ID, Before: now.Add(-24 * time.Hour)}}
 		if _, err := w.ask(w.es(t, "iat", nil), now); codeOf(err) != wire.Unauthorized {
 			t.Errorf("%v: it may be older than the cut-off", err)
@@ -433,7 +435,7 @@ func cmpTime(t, otherwise time.Time) time.Time {
 // outage changes nothing until the keys are too old.
 func TestKeysOfAnIssuerTurn(t *testing.T) {
 	t.Parallel()
-	w := setupForeign(t)
+	w := setupExternal(t)
 	var changes atomic.Int64
 	w.verifier.OnKeysChanged(func() { changes.Add(1) })
 	es, old, fresh := jwt.SigningMethodES256, jwkOf("es", &signers().es.PublicKey), jwkOf("new", &signers().otherES.PublicKey)
@@ -444,7 +446,7 @@ func TestKeysOfAnIssuerTurn(t *testing.T) {
 		change func()
 		token  string
 		after  time.Duration
-		prompt bool
+		noWait bool
 		want   wire.Code
 		asked  int64
 	}{
@@ -454,7 +456,7 @@ func TestKeysOfAnIssuerTurn(t *testing.T) {
 		{"and after it", nil, ofNew, issuerPause, false, "", 2},
 		{"the old one beside it", nil, ofOld, issuerPause, true, "", 2},
 		{"a withdrawn key, until the next fetch", func() { w.provider.serve(false, fresh) }, ofOld, 2 * issuerPause, false, "", 2},
-		{"and after it", func() { w.verifier.foreign.tend(context.Background(), now.Add(20*time.Minute)) }, ofOld, 20 * time.Minute, true, wire.Unauthorized, 3},
+		{"and after it", func() { w.verifier.external.tend(context.Background(), now.Add(20*time.Minute)) }, ofOld, 20 * time.Minute, true, wire.Unauthorized, 3},
 		{"an outage", func() { w.provider.serve(true) }, ofNew, 24*time.Hour + 20*time.Minute, false, "", 3},
 		{"for too long", nil, ofNew, 24*time.Hour + 20*time.Minute + 1, false, wire.Unauthorized, 3},
 		{"until it is over", func() { w.provider.serve(false, fresh) }, ofNew, 25 * time.Hour, false, "", 4},
@@ -462,7 +464,7 @@ func TestKeysOfAnIssuerTurn(t *testing.T) {
 		if s.change != nil {
 			s.change()
 		}
-		r := Request{Authorization: []byte(s.token), Tenant: w.cluster.TenantID, Now: now.Add(s.after), Prompt: s.prompt}
+		r := Request{Authorization: []byte(s.token), Tenant: w.cluster.TenantID, Now: now.Add(s.after), NoWait: s.noWait}
 		_, err := w.verifier.Verify(w.snapshot(), r)
 		if got := codeOf(err); got != s.want || w.provider.asked.Load() != s.asked {
 			t.Errorf("%s: %q (%v), asked %d times; want %q, %d", s.rule, got, err, w.provider.asked.Load(), s.want, s.asked)
@@ -476,13 +478,13 @@ func TestKeysOfAnIssuerTurn(t *testing.T) {
 // TestOnlyIssuersInUseAreAsked: thousands of configured issuers cost nothing, and what nobody uses is forgotten.
 func TestOnlyIssuersInUseAreAsked(t *testing.T) {
 	t.Parallel()
-	w := setupForeign(t)
+	w := setupExternal(t)
 	reg := prometheus.NewRegistry()
 	cfg := config()
-	cfg.Foreign = w.provider.foreign()
-	cfg.Foreign.Metrics = reg
+	cfg.External = w.provider.external()
+	cfg.External.Metrics = reg
 	w.verifier = mustNew(t, cfg)
-	ss := w.verifier.foreign
+	ss := w.verifier.external
 	tend := func(after time.Duration) { ss.tend(t.Context(), now.Add(after)) }
 	tend(0)
 	if _, err := w.ask(w.es(t), now); err != nil {
@@ -518,7 +520,7 @@ queengate_auth_issuer_fetches_total{result="good"} 1
 // TestAChangeOfRulesKeepsTheKeys: what an issuer may do is no reason to ask it again.
 func TestAChangeOfRulesKeepsTheKeys(t *testing.T) {
 	t.Parallel()
-	w := setupForeign(t)
+	w := setupExternal(t)
 	for range 5 {
 		i := *w.issuer
 		i.Rules = append(i.Rules, plans.ClaimRule{Claim: []string{"sub"}, Value: "x", Roles: []plans.Role{plans.RoleViewer}})
@@ -535,7 +537,7 @@ func TestAChangeOfRulesKeepsTheKeys(t *testing.T) {
 // TestRunEnds: with its context, with and without issuers.
 func TestRunEnds(t *testing.T) {
 	t.Parallel()
-	for _, v := range []*Verifier{setupForeign(t).verifier, mustNew(t, config())} {
+	for _, v := range []*Verifier{setupExternal(t).verifier, mustNew(t, config())} {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- v.Run(ctx) }()
@@ -546,8 +548,8 @@ func TestRunEnds(t *testing.T) {
 	}
 }
 
-func BenchmarkVerifyForeign(b *testing.B) {
-	w := setupForeign(b)
+func BenchmarkVerifyExternal(b *testing.B) {
+	w := setupExternal(b)
 	token := w.es(b)
 	snap, r := w.snapshot(), Request{Authorization: []byte(token), Tenant: w.cluster.TenantID, Now: now}
 	b.ReportAllocs()
@@ -560,7 +562,7 @@ func BenchmarkVerifyForeign(b *testing.B) {
 
 func TestProviderTokenShapes(t *testing.T) {
 	t.Parallel()
-	w := setupForeign(t)
+	w := setupExternal(t)
 	w.issuer.Rules = []plans.ClaimRule{
 		{Claim: []string{"scope"}, Value: "write"},
 		{Claim: []string{"scope"}, Value: "a b"},
@@ -587,7 +589,7 @@ func TestProviderTokenShapes(t *testing.T) {
 		got := refused
 		p, err := w.ask(w.es(t, c.claims...), now)
 		if err == nil {
-			got = len(p.Foreign.Rules)
+			got = len(p.External.Rules)
 		}
 		if got != c.rules {
 			t.Errorf("%s: %d rules match, want %d (%v)", name, got, c.rules, err)
@@ -600,7 +602,7 @@ func TestProviderTokenShapes(t *testing.T) {
 
 func TestOneTenantCannotFillARoundOfRefreshes(t *testing.T) {
 	t.Parallel()
-	cfg := setupForeign(t).provider.foreign()
+	cfg := setupExternal(t).provider.external()
 	ss, busy, quiet := newSources(*cfg), uuid.New(), uuid.New()
 	var asked [2]atomic.Int64
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

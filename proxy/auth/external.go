@@ -23,8 +23,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// ForeignConfig says how the keys of tenants' issuers are fetched. Zero durations take the defaults named.
-type ForeignConfig struct {
+// ExternalConfig says how the keys of tenants' issuers are fetched. Zero durations take the defaults named.
+type ExternalConfig struct {
 	Fetcher *bearer.Fetcher // what may be asked
 	Refresh time.Duration   // 15 min: how often the keys of an issuer in use are fetched again
 	MaxAge  time.Duration   // 24 h: how long they are used while they cannot be fetched; at least Refresh
@@ -54,7 +54,7 @@ const (
 
 // sources are the keys of the tenants' issuers that have been used. Safe for concurrent use.
 type sources struct {
-	cfg             ForeignConfig
+	cfg             ExternalConfig
 	changed         func()
 	fetched, failed prometheus.Counter
 
@@ -75,7 +75,7 @@ type source struct {
 	used   atomic.Int64 // nanoseconds since 1970, to the minute
 }
 
-func newSources(cfg ForeignConfig) *sources {
+func newSources(cfg ExternalConfig) *sources {
 	if cfg.Refresh == 0 {
 		cfg.Refresh = defaultIssuerRefresh
 	}
@@ -196,14 +196,14 @@ func (s *source) stillServes(generation uint64, now time.Time) bool {
 }
 
 // parseForeign verifies a token by an issuer of the request's tenant.
-func (v *Verifier) parseForeign(i *plans.Issuer, token string, r *Request) (*session, error) {
-	src, err := v.foreign.of(i)
+func (v *Verifier) parseExternal(i *plans.Issuer, token string, r *Request) (*session, error) {
+	src, err := v.external.of(i)
 	if err != nil {
 		return nil, err
 	}
 	src.touch(r.Now)
 	keys := bearer.Keys(src.keys)
-	if r.Prompt {
+	if r.NoWait {
 		keys = src.keys.Known()
 	}
 	tokens, err := bearer.New(bearer.Config{
@@ -219,7 +219,7 @@ func (v *Verifier) parseForeign(i *plans.Issuer, token string, r *Request) (*ses
 	}
 	s := v.newSession(c)
 	s.principal.JTI = issuedID(i, c.ID)
-	f := &Foreign{Issuer: i, Subject: c.Subject, source: src, generation: generation}
+	f := &External{Issuer: i, Subject: c.Subject, source: src, generation: generation}
 	if c.Subject == "" || len(i.Name)+1+len(c.Subject) > wire.MaxNameBytes || strings.ContainsFunc(c.Subject, isControl) {
 		return nil, errors.New("sub is missing, too long or has control characters")
 	}
@@ -228,7 +228,7 @@ func (v *Verifier) parseForeign(i *plans.Issuer, token string, r *Request) (*ses
 			f.Rules = append(f.Rules, rule)
 		}
 	}
-	s.principal.Foreign = f
+	s.principal.External = f
 	return s, nil
 }
 
