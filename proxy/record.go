@@ -55,7 +55,7 @@ func (ex *exchange) recordDemand(quotaReq *quota.Request, e *wire.Error) {
 	}
 	t.Request(quotaReq, "", ex.start)
 	needed := make([]wire.Feature, 0, 4)
-	if f := ex.route.Gate(); f != "" {
+	if f := ex.route.RequiredFeature(); f != "" {
 		needed = append(needed, f)
 	}
 	for _, r := range ex.requirements {

@@ -31,7 +31,7 @@ func checkCluster(cluster *plans.Cluster, route *wire.Route) *wire.Error {
 	if e := quota.CheckState(cluster.Status, route.Flow()); e != nil {
 		return e
 	}
-	feature := route.Gate()
+	feature := route.RequiredFeature()
 	if feature != "" && !cluster.Features[string(feature)] {
 		return wire.Errorf(wire.FeatureGated, "the plan does not include %s", feature)
 	}

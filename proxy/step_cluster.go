@@ -79,7 +79,7 @@ func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 	} else {
 		ex.load = g.loads.Cluster(ex.cluster.ID)
 	}
-	if ex.route != nil && onlyReads(ex.route) {
+	if ex.route != nil && storesNothing(ex.route) {
 		ex.load.TouchRead(ex.start)
 	} else {
 		ex.load.Touch(ex.start)
@@ -97,8 +97,8 @@ func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 	return nil
 }
 
-// onlyReads reports whether a route polls or reads, so that it adds nothing to the limiter's storage estimate.
-func onlyReads(r *wire.Route) bool {
+// storesNothing reports whether a route polls or reads, so that it adds nothing to the limiter's storage estimate.
+func storesNothing(r *wire.Route) bool {
 	return r.Cost == wire.CostDelivery || r.Class == wire.ClassRead || fetches(r)
 }
 

@@ -37,9 +37,9 @@ const FeatureTraces Feature = "traces"
 // Feature returns the feature that the route belongs to.
 func (r *Route) Feature() Feature { return specs[r.Op].feature }
 
-// Gate returns the feature without which the route is refused: only what puts something in is. What a withdrawn feature
+// RequiredFeature returns the feature without which the route is refused: only what puts something in is. What a withdrawn feature
 // has left can be read, taken out and deleted.
-func (r *Route) Gate() Feature {
+func (r *Route) RequiredFeature() Feature {
 	if !r.Flow().In() {
 		return ""
 	}

@@ -63,10 +63,10 @@ func TestFeaturesGateTheWayIn(t *testing.T) {
 		if r.Flow().In() {
 			want = r.Feature()
 		}
-		if r.Gate() != want {
-			t.Errorf("%s %s: gated by %q, want %q", r.Method, r.Pattern, r.Gate(), want)
+		if r.RequiredFeature() != want {
+			t.Errorf("%s %s: gated by %q, want %q", r.Method, r.Pattern, r.RequiredFeature(), want)
 		}
-		if r.Gate() != "" {
+		if r.RequiredFeature() != "" {
 			gated++
 		}
 	}

@@ -24,8 +24,8 @@ func describeOperation(op object, r *Route, gateway bool) {
 		op["x-scopes"] = classScopes[r.Class]
 	}
 	errors := strings.Fields(doc.errors)
-	if r.Gate() != "" {
-		op["x-feature"] = r.Gate()
+	if r.RequiredFeature() != "" {
+		op["x-feature"] = r.RequiredFeature()
 		errors = append(errors, string(FeatureGated))
 	}
 	if len(errors) > 0 {

@@ -75,8 +75,8 @@ func routeTable() string {
 			titles = append(titles, title)
 		}
 		purpose := r.Doc
-		if r.Gate() != "" {
-			purpose += fmt.Sprintf(" (needs `%s`)", r.Gate())
+		if r.RequiredFeature() != "" {
+			purpose += fmt.Sprintf(" (needs `%s`)", r.RequiredFeature())
 		}
 		rows[title] += tableRow(codeList(r.Method+" "+r.Pattern), r.Flow().String()+", "+r.Access.String(), purpose)
 	}
