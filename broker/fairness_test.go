@@ -152,9 +152,13 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 		open := db.hold(w, func(i int) { call(flood, "POST", "/api/v1/push", items(many+i, 1)) })
 		var wg sync.WaitGroup
 		wg.Go(func() { call(flood, "POST", "/api/v1/push", items(0, many)) })
-		testkit.Eventually(w.t, testkit.Patience, "the flood waits", func() bool { return w.b.committer.Stats().Pending == many+batch.MaxInFlight })
+		testkit.Eventually(w.t, testkit.Patience, "the flood waits", func() bool {
+			return w.b.committer.Stats().Pending == many+batch.MaxInFlight
+		})
 		wg.Go(func() { call(lone, "POST", "/api/v1/push", items(0, few)) })
-		testkit.Eventually(w.t, testkit.Patience, "the neighbour waits", func() bool { return w.b.committer.Stats().Pending == many+few+batch.MaxInFlight })
+		testkit.Eventually(w.t, testkit.Patience, "the neighbour waits", func() bool {
+			return w.b.committer.Stats().Pending == many+few+batch.MaxInFlight
+		})
 		open()
 		wg.Wait()
 		next(t, tenantB.String(), few)

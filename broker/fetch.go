@@ -240,7 +240,10 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[store.S
 				continue
 			}
 			asked[k] = struct{}{}
-			cached := b.segments.Get(cache.SegmentKey{Tenant: x.Caller.Tenant, Incarnation: ranges[i].Incarnation, Partition: k.Partition, Base: k.Base})
+			cached := b.segments.Get(cache.SegmentKey{
+				Tenant: x.Caller.Tenant, Incarnation: ranges[i].Incarnation,
+				Partition: k.Partition, Base: k.Base,
+			})
 			if cached.Is(&ranges[i].Segments[j]) {
 				opened[k] = cached.Reader
 			} else {

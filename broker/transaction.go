@@ -327,7 +327,8 @@ func (b *Broker) encodeSegment(g *pushGroup, tenant uuid.UUID) (store.Segment, e
 		return store.Segment{}, wire.Errorf(wire.PayloadTooLarge, "the messages for one partition are larger than %d bytes", segment.MaxBody/2)
 	}
 	return store.Segment{
-		PartitionID: g.partition.ID, PartitionUID: g.partition.UID, Known: g.partition.Incarnation, Tenant: tenant, Count: len(g.frames), RawBytes: raw,
+		PartitionID: g.partition.ID, PartitionUID: g.partition.UID, Known: g.partition.Incarnation, Tenant: tenant,
+		Count: len(g.frames), RawBytes: raw,
 		DedupWindow: g.partition.DedupWindow, Sealed: g.partition.Encrypted,
 		Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames), IDRanges: dedup.Encode(frames),
 	}, nil

@@ -78,7 +78,8 @@ func TestWhichRequestsAreRetried(t *testing.T) {
 					answerJSON(conn, "200 OK", `{"messages":[1]}`)
 					return true
 				})
-				w := setup(t, options{address: dying, config: func(c *Config) { c.SlowStart, c.ProbeInterval = -1, time.Hour }, contents: func(w *world) {
+				noProbes := func(c *Config) { c.SlowStart, c.ProbeInterval = -1, time.Hour }
+				w := setup(t, options{address: dying, config: noProbes, contents: func(w *world) {
 					w.contents.Cells[0].BaseURL = "http://" + dying + ",http://" + healthy
 					w.lives(dying, healthy)
 				}})

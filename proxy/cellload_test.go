@@ -29,7 +29,10 @@ func setupTwoCells(t *testing.T, config func(*Config), second fasthttp.RequestHa
 	w := setup(t, options{config: config, contents: func(w *world) {
 		w.other.Cell = "c2"
 		w.contents.Cells = append(w.contents.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
-		w.contents.Keys = append(w.contents.Keys, &plans.Key{ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other, Scopes: plans.ScopeProduce})
+		w.contents.Keys = append(w.contents.Keys, &plans.Key{
+			ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other,
+			Scopes: plans.ScopeProduce,
+		})
 	}})
 	return twoCells{w, b, strings.NewReplacer("acme.", "zeta.", w.key, key).Replace(w.push(aPush))}
 }

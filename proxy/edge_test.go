@@ -92,7 +92,9 @@ func TestForwardedHeaders(t *testing.T) {
 	t.Parallel()
 	restrictKey := func(w *world) { w.contents.Keys[0].CIDRs = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")} }
 	log := &logBook{}
-	w := setup(t, options{mounts: []Mount{echoMount}, contents: restrictKey, log: log, config: func(c *Config) { c.TrustedProxies = loopback }})
+	w := setup(t, options{mounts: []Mount{echoMount}, contents: restrictKey, log: log, config: func(c *Config) {
+		c.TrustedProxies = loopback
+	}})
 	for forwarded, want := range map[string]string{
 		"":                             "http 127.0.0.1:0",
 		"junk, 203.0.113.9, 192.0.2.1": "http 192.0.2.1:0",

@@ -62,7 +62,10 @@ func (p *provider) turn(kid string) {
 func (p *provider) external() *auth.ExternalConfig {
 	roots := x509.NewCertPool()
 	roots.AddCert(p.Certificate())
-	return &auth.ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}})}
+	return &auth.ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{
+		Roots:    roots,
+		Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
+	})}
 }
 
 // issuer is the provider as acme believes it: jobs of orders may do all but manage.
@@ -189,7 +192,9 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 			p := newProvider(t)
 			external := p.external()
 			external.Refresh = time.Millisecond // due whenever one looks
-			w := setup(t, options{address: address, external: external, contents: func(w *world) { w.contents.Issuers = []*plans.Issuer{p.issuer(w)} }})
+			w := setup(t, options{address: address, external: external, contents: func(w *world) {
+				w.contents.Issuers = []*plans.Issuer{p.issuer(w)}
+			}})
 			conn := w.dial()
 			conn.send(strings.Replace(w.head("GET", waiting), w.key, p.token("orders"), 1))
 			await(t, parked)

@@ -160,7 +160,9 @@ func TestThePlanBoundsLeases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := setup(t, options{contents: func(w *world) { w.cluster.Limits = tt.limits }, broker: brokerWithNext(bothEmpty, responding(200, aBatch))})
+			w := setup(t, options{contents: func(w *world) {
+				w.cluster.Limits = tt.limits
+			}, broker: brokerWithNext(bothEmpty, responding(200, aBatch))})
 			w.ask(w.head("GET", waiting+"&leases=90"))
 			w.ask(strings.Replace(w.ackWithNext(), nextQuery, nextQuery+"&leases=90", 1))
 			for _, request := range []string{"the pop", "the ack", "the poll after the ack"} {

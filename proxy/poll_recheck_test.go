@@ -42,13 +42,20 @@ func TestAChangeEndsThePollsItWouldRefuse(t *testing.T) {
 		status int
 		code   string
 	}{
-		"a revoked key":      {false, func(w *world) { w.contents.Keys = nil; w.publish() }, 401, "unauthorized"},
-		"an expired key":     {false, func(w *world) { w.change(func(_ *plans.Cluster, k *plans.Key) { k.ExpiresAt = time.Now() }) }, 401, "key_expired"},
-		"a lost scope":       {false, func(w *world) { w.change(func(_ *plans.Cluster, k *plans.Key) { k.Scopes = plans.ScopeProduce }) }, 403, "forbidden"},
-		"a suspended one":    {false, status(plans.Suspended), 403, "cluster_suspended"},
-		"a deleted one":      {false, status(plans.Deleting), 403, "cluster_suspended"},
-		"a paused one":       {false, status(plans.Paused), 429, "rate_limited"},
-		"a cluster gone":     {false, func(w *world) { w.contents.Clusters, w.contents.Keys = w.contents.Clusters[1:], nil; w.publish() }, 401, "unauthorized"},
+		"a revoked key": {false, func(w *world) { w.contents.Keys = nil; w.publish() }, 401, "unauthorized"},
+		"an expired key": {false, func(w *world) {
+			w.change(func(_ *plans.Cluster, k *plans.Key) { k.ExpiresAt = time.Now() })
+		}, 401, "key_expired"},
+		"a lost scope": {false, func(w *world) {
+			w.change(func(_ *plans.Cluster, k *plans.Key) { k.Scopes = plans.ScopeProduce })
+		}, 403, "forbidden"},
+		"a suspended one": {false, status(plans.Suspended), 403, "cluster_suspended"},
+		"a deleted one":   {false, status(plans.Deleting), 403, "cluster_suspended"},
+		"a paused one":    {false, status(plans.Paused), 429, "rate_limited"},
+		"a cluster gone": {false, func(w *world) {
+			w.contents.Clusters, w.contents.Keys = w.contents.Clusters[1:], nil
+			w.publish()
+		}, 401, "unauthorized"},
 		"a token, suspended": {true, status(plans.Suspended), 403, "cluster_suspended"},
 		"a token, gone":      {true, func(w *world) { w.contents.Clusters = w.contents.Clusters[1:]; w.publish() }, 421, "cluster_unknown"},
 		"a revoked token":    {true, func(w *world) { w.contents.Revoked = []string{"t"}; w.publish() }, 401, "unauthorized"},
@@ -205,7 +212,10 @@ func BenchmarkRecheck(b *testing.B) {
 			c := *w.other
 			c.ID, c.Slug = uuid.New(), fmt.Sprintf("c%d", i)
 			w.contents.Clusters = append(w.contents.Clusters, &c)
-			w.contents.Keys = append(w.contents.Keys, &plans.Key{ID: uuid.New(), Cluster: &c, Scopes: plans.ScopeConsume, Hash: [32]byte{byte(i), 1}})
+			w.contents.Keys = append(w.contents.Keys, &plans.Key{
+				ID: uuid.New(), Cluster: &c, Scopes: plans.ScopeConsume,
+				Hash: [32]byte{byte(i), 1},
+			})
 		}
 	}})
 	for i := range polls {

@@ -118,7 +118,10 @@ func TestAFullGatewayServesClustersByThePlansRates(t *testing.T) {
 		w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.Modes = one(100.0), map[string]plans.Mode{plans.LimitRequests: plans.Shadow}
 		w.other.Limits.RequestsPerSecond = one(300.0)
 		otherKey, publicID, hash = auth.NewKey("live")
-		w.contents.Keys = append(w.contents.Keys, &plans.Key{ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other, Scopes: plans.ScopeProduce})
+		w.contents.Keys = append(w.contents.Keys, &plans.Key{
+			ID: uuid.New(), Hash: hash, PublicID: publicID, Cluster: w.other,
+			Scopes: plans.ScopeProduce,
+		})
 	}})
 	theirs := strings.NewReplacer("acme.", "zeta.", w.key, otherKey).Replace(w.push(aPush))
 	first := w.dial()

@@ -144,7 +144,9 @@ var errBodyBudget = overloaded("the gateway's memory for request bodies is used 
 const largeBody = 256 << 10
 
 // readAndMeasure reads, inflates and scans the body. The caller releases it, also after an error.
-func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body *capacity.Buffer, quotaReq quota.Request, e *wire.Error) {
+func (r *bodyReader) readAndMeasure(
+	ctx *fasthttp.RequestCtx, c *clientConn,
+) (body *capacity.Buffer, quotaReq quota.Request, e *wire.Error) {
 	ex := &c.ex
 	r.turns.Seen(ex.cluster.ID, ex.start)
 	body, e = r.readBody(ctx, c)

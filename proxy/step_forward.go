@@ -252,7 +252,10 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, resp *upstre
 
 // settleSuccess settles a successful request by the counts in its response, and reports deleted names to the limiter.
 func (g *Gateway) settleSuccess(ex *exchange, resp *upstream.Response, quotaReq *quota.Request) {
-	outcome := quota.Outcome{Stored: true, StoredBytes: quotaReq.PayloadBytes, Skipped: skipped(resp, quotaReq), Delivered: delivered(ex, resp)}
+	outcome := quota.Outcome{
+		Stored: true, StoredBytes: quotaReq.PayloadBytes, Skipped: skipped(resp, quotaReq),
+		Delivered: delivered(ex, resp),
+	}
 	g.settle(ex, outcome)
 	if outcome.Delivered > 0 {
 		ex.load.Demand.Delivered(outcome.Delivered, resp.Received)

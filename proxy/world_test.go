@@ -130,7 +130,10 @@ func setup(t testing.TB, o options) *world {
 	if o.config != nil {
 		o.config(&cfg)
 	}
-	verifier, err := auth.New(auth.Config{Issuer: tokenIssuer, Keys: []auth.KeyConfig{{KID: "k", Alg: "HS256", Secret: tokenSecret}}, External: o.external})
+	verifier, err := auth.New(auth.Config{
+		Issuer: tokenIssuer,
+		Keys:   []auth.KeyConfig{{KID: "k", Alg: "HS256", Secret: tokenSecret}}, External: o.external,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -179,7 +179,8 @@ func TestProducersKeepAShareInDegradedMode(t *testing.T) {
 	for _, name := range []string{"half-second jobs", "many producers", "Kafka", "the request rate"} {
 		want := drains[name]
 		// A client that keeps its connection has the share of one gateway.
-		if got := want.run(t, limiters, limiters[:1], time.Minute, 1); got.attempts > 5 || got.pushed < want.pushed/3 || got.delivered < want.delivered {
+		if got := want.run(t, limiters, limiters[:1], time.Minute, 1); got.attempts > 5 || got.pushed < want.pushed/3 ||
+			got.delivered < want.delivered {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}

@@ -282,7 +282,9 @@ func (f *Committer) StartUnsure(p store.Partition, window time.Duration, frames 
 }
 
 // StartFor is StartUnsure with tracing: each round trip that carries the frames becomes a child of span.
-func (f *Committer) StartFor(span tracing.Span, p store.Partition, window time.Duration, frames []segment.Frame, out []Result, done func()) {
+func (f *Committer) StartFor(span tracing.Span, p store.Partition, window time.Duration,
+	frames []segment.Frame, out []Result, done func(),
+) {
 	if len(frames) == 0 {
 		done()
 		return

@@ -61,7 +61,10 @@ func TestALonePushIsStored(t *testing.T) {
 	if !rs[1].CreatedAt.Equal(db.clock) {
 		t.Errorf("created at %v, want %v", rs[1].CreatedAt, db.clock)
 	}
-	want(t, "announcement", w.committed, [][]groupcommit.Committed{{{Partition: 1, QueueID: 10, Tenant: someTenant, Queue: "q1", LastOffset: 1, Count: 2}}})
+	want(t, "announcement", w.committed, [][]groupcommit.Committed{{{
+		Partition: 1, QueueID: 10, Tenant: someTenant, Queue: "q1",
+		LastOffset: 1, Count: 2,
+	}}})
 	w.push(partition(1, hour))
 }
 
@@ -570,7 +573,8 @@ func TestInvalidVerdictsFail(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := &world{Committer: groupcommit.New(slog.New(slog.DiscardHandler), answering(tt.verdicts), groupcommit.Config{}, func([]groupcommit.Committed) {})}
+			w := &world{Committer: groupcommit.New(slog.New(slog.DiscardHandler), answering(tt.verdicts), groupcommit.Config{},
+				func([]groupcommit.Committed) {})}
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error)
 			go func() { ended <- w.Run(ctx) }()

@@ -13,7 +13,9 @@ import (
 // StartKafka is StartFor for the batch of an idempotent Kafka producer, which must not be empty. All its frames are stored or
 // none: if some are duplicates, the others fail with kafkawire.ErrWithheld. All fail with kafkawire.ErrFenced if the
 // partition has a batch of a higher epoch.
-func (f *Committer) StartKafka(span tracing.Span, p store.Partition, from *kafkawire.Producer, frames []segment.Frame, out []Result, done func()) {
+func (f *Committer) StartKafka(span tracing.Span, p store.Partition, from *kafkawire.Producer,
+	frames []segment.Frame, out []Result, done func(),
+) {
 	q := newPush(frames, out[:len(frames)], done)
 	q.span, q.producer = span, from
 	f.start(&p, q)

@@ -278,7 +278,8 @@ func (m *dedupModel) restart(i int) {
 	if m.stop[i] != nil {
 		m.stop[i]()
 	}
-	m.brokers[i], m.stop[i] = runCommitter(m.t, m.db, groupcommit.Config{DedupCacheBytes: []int64{-1, 1, 3000, 3000, 8000, 8000, 1 << 20}[m.rng.IntN(7)]})
+	m.brokers[i], m.stop[i] = runCommitter(m.t, m.db,
+		groupcommit.Config{DedupCacheBytes: []int64{-1, 1, 3000, 3000, 8000, 8000, 1 << 20}[m.rng.IntN(7)]})
 }
 
 // frames returns new ids of one kind, often mixed with a few earlier ones.

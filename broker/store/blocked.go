@@ -61,7 +61,8 @@ func (s *Store) BlockedPartitions(ctx context.Context, tenant uuid.UUID, queue, 
 // Deliveries returns the delivery state of a message for each group that has not finished it.
 func (s *Store) Deliveries(ctx context.Context, l *BrowseLane, offset int64) (map[string]wire.Delivery, error) {
 	all := map[string]wire.Delivery{}
-	_, err := s.queryIn(ctx, l.Incarnation, "read deliveries", messageDeliveries, []any{l.ID, offset, l.Queue.Tenant}, func(rows pgx.Rows) error {
+	args := []any{l.ID, offset, l.Queue.Tenant}
+	_, err := s.queryIn(ctx, l.Incarnation, "read deliveries", messageDeliveries, args, func(rows pgx.Rows) error {
 		var group string
 		var d wire.Delivery
 		err := scanDelivery(rows, &d, &group)

@@ -302,7 +302,8 @@ func (b *claimBundle) absorb(r [][]byte) {
 			}
 		}
 		out.Segments = append(out.Segments, StoredSegment{
-			Base: asInt8(r[claimBase]), End: asInt8(r[claimEnd]), CreatedAt: asTime(r[claimCreated]), Blob: bytes.Clone(r[claimBlob]), Incarnation: b.incarnation,
+			Base: asInt8(r[claimBase]), End: asInt8(r[claimEnd]), CreatedAt: asTime(r[claimCreated]), Blob: bytes.Clone(r[claimBlob]),
+			Incarnation: b.incarnation,
 		})
 	case stateEmpty:
 		*open, out.Status = false, ClaimEmpty

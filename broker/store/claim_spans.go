@@ -254,7 +254,10 @@ func (r *spanRows) absorb(row [][]byte) {
 
 // noteBatches gives a segment to the run's next pops, or adds it to the batch of the previous one.
 func (r *spanRows) noteBatches(run *spanRun, row [][]byte) {
-	s := StoredSegment{Base: asInt8(row[spanBase]), End: asInt8(row[spanEnd]), CreatedAt: asTime(row[spanCreated]), Incarnation: r.b.incarnation}
+	s := StoredSegment{
+		Base: asInt8(row[spanBase]), End: asInt8(row[spanEnd]), CreatedAt: asTime(row[spanCreated]),
+		Incarnation: r.b.incarnation,
+	}
 	if row[spanBlob] != nil {
 		s.Blob = bytes.Clone(row[spanBlob])
 		r.last = s

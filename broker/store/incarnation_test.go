@@ -81,7 +81,10 @@ func TestIdsOfAnotherIncarnationAreNotUsed(t *testing.T) {
 	w.push(l, 1)
 	incarnation := w.incarnation()
 	frames := []segment.Frame{{TransactionID: "new", Payload: []byte("1")}}
-	seg := Segment{PartitionID: l.id, Known: incarnation + 1, Tenant: w.tenant, Count: 1, RawBytes: 1, Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames)}
+	seg := Segment{
+		PartitionID: l.id, Known: incarnation + 1, Tenant: w.tenant, Count: 1, RawBytes: 1, Blob: segment.Encode(nil, frames),
+		Hashes: segment.AppendHashes(nil, frames),
+	}
 	other := w.lane("b")
 	fine := seg
 	fine.PartitionID, fine.Known = other.id, incarnation
@@ -103,7 +106,8 @@ func TestIdsOfAnotherIncarnationAreNotUsed(t *testing.T) {
 		"partitions":       second(allPartitions(w.ctx, w.store, &Queue{ID: w.id, Incarnation: incarnation + 1})),
 		"activity":         w.store.EachPartitionActivity(w.ctx, &Queue{ID: w.id, Incarnation: incarnation + 1}, nil),
 		"depth":            second(depthOf(w.ctx, w.store, &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue, Incarnation: incarnation + 1}, "g")),
-		"letters":          second(w.store.MoveLetters(w.ctx, &Move{Tenant: w.tenant, Letters: []uuid.UUID{uuid.New()}, Partition: Partition{ID: l.id, Incarnation: incarnation + 1}})),
+		"letters": second(w.store.MoveLetters(w.ctx,
+			&Move{Tenant: w.tenant, Letters: []uuid.UUID{uuid.New()}, Partition: Partition{ID: l.id, Incarnation: incarnation + 1}})),
 	} {
 		if e := wire.AsError(err); err == nil || e.Code != wire.DatabaseUnavailable || e.Outcome != wire.OutcomeNone {
 			t.Errorf("%s: got %v, want %s and no outcome", rule, err, wire.DatabaseUnavailable)
@@ -121,7 +125,8 @@ func TestIdsOfAnotherIncarnationAreNotUsed(t *testing.T) {
 		"lanes":       one(w.store.BrowseLanes(w.ctx, w.tenant, BrowseFilter{Queue: w.queue, Before: w.now()}, 10))(t)[0].Incarnation,
 		"a segment":   one(w.store.Blobs(w.ctx, w.tenant, incarnation, []SegmentKey{{l.id, 0}}))(t)[0].Incarnation,
 		"segments":    one(w.store.Segments(w.ctx, w.tenant, incarnation, []SegmentAddress{{l.id, 0}}))(t)[0].Incarnation,
-		"a range":     one(w.store.FetchRanges(w.ctx, w.tenant, []wire.FetchEntry{{Queue: w.queue, Partition: "a", MaxBytes: 1}}, 1, 1))(t)[0].Incarnation,
+		"a range": one(w.store.FetchRanges(w.ctx, w.tenant, []wire.FetchEntry{{Queue: w.queue, Partition: "a", MaxBytes: 1}},
+			1, 1))(t)[0].Incarnation,
 	} {
 		if got != incarnation {
 			t.Errorf("%s: got incarnation %d, want %d", rule, got, incarnation)

@@ -33,7 +33,9 @@ WHERE queen.owns_queue($3, $1) ORDER BY 1`)
 
 // Jobs returns up to limit jobs after a position, skipping some, and the database incarnation of their partition ids. One read,
 // no lock; its cost follows the page and the partitions that it passes, not the number of jobs.
-func (s *Store) Jobs(ctx context.Context, tenant uuid.UUID, f joblist.Filter, after joblist.Position, limit, skip int) (page []joblist.Job, incarnation Incarnation, err error) {
+func (s *Store) Jobs(
+	ctx context.Context, tenant uuid.UUID, f joblist.Filter, after joblist.Position, limit, skip int,
+) (page []joblist.Job, incarnation Incarnation, err error) {
 	args := []any{
 		tenant, f.State, optional(f.Queue), optional(f.Partition), optional(f.Group), optional(f.Namespace), optional(f.Task),
 		optional(f.From), optional(f.Before), after.Queue, after.Partition, after.Group, after.Offset, limit + skip, skip,
@@ -52,7 +54,8 @@ func (s *Store) Jobs(ctx context.Context, tenant uuid.UUID, f joblist.Filter, af
 // certain to be among them only if it is the wanted one, which may be "".
 func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]string, error) {
 	names := []string{}
-	_, err := s.queryIn(ctx, q.Incarnation, "list the groups of a queue", queueGroups, []any{q.ID, wanted, q.Tenant}, func(rows pgx.Rows) error {
+	args := []any{q.ID, wanted, q.Tenant}
+	_, err := s.queryIn(ctx, q.Incarnation, "list the groups of a queue", queueGroups, args, func(rows pgx.Rows) error {
 		var name string
 		err := rows.Scan(&name)
 		names = append(names, name)
@@ -124,7 +127,9 @@ FROM unnest(queen.owned_partitions($1, $2), $3::bigint[], $4::bigint[]) WITH ORD
 
 // EachJobRange calls each for every group's ranges within the windows, in no order. A state other than "" selects only its ranges.
 // A replay's copy has only its partition id, offset and transaction id. each must not block.
-func (s *Store) EachJobRange(ctx context.Context, tenant uuid.UUID, known Incarnation, windows []OffsetRange, state string, each func(window int, r *joblist.Range)) error {
+func (s *Store) EachJobRange(ctx context.Context, tenant uuid.UUID, known Incarnation, windows []OffsetRange,
+	state string, each func(window int, r *joblist.Range),
+) error {
 	ids, lows, highs := splitRanges(windows)
 	_, err := s.queryIn(ctx, known, "read message states", jobRanges, []any{tenant, ids, lows, highs, optional(state)}, func(rows pgx.Rows) error {
 		var window int

@@ -81,7 +81,8 @@ func (s *Store) MoveLetters(ctx context.Context, m *Move) (MoveVerdict, error) {
 		return v, errOtherIncarnation(op)
 	}
 	err = commitRows(ctx, conn.Conn(), op, moveLetters, []any{
-		m.Tenant, redrive, fence, redriveLease.Milliseconds(), m.Letters, m.Partition.ID, m.RawBytes, m.Verified.in(pg.IncarnationOf(conn.Conn())),
+		m.Tenant, redrive, fence, redriveLease.Milliseconds(), m.Letters, m.Partition.ID, m.RawBytes,
+		m.Verified.in(pg.IncarnationOf(conn.Conn())),
 		m.Partition.DedupWindow.Microseconds(), m.Blob, appendHashes(nil, m.Hashes, m.IDRanges, nil), m.Sealed, optionalUUID(m.Partition.UID),
 	}, func(rows pgx.Rows) error {
 		var outcome int

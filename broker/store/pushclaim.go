@@ -92,7 +92,10 @@ func leasePushed(claims []pushedClaim, incarnation pg.Incarnation, deadline int6
 		*claim.result = Claimed{
 			PartitionID: claim.segment.PartitionID, Status: ClaimTook, UID: uuid.UUID(r[1]), Name: string(r[2]),
 			After: after, Through: asInt8(r[4]), LastOffset: last, Attempt: 1, Expires: asTime(r[5]),
-			Segments: []StoredSegment{{Base: after + 1, End: last, CreatedAt: asTime(r[6]), Blob: bytes.Clone(claim.segment.Blob), Incarnation: incarnation}},
+			Segments: []StoredSegment{{
+				Base: after + 1, End: last, CreatedAt: asTime(r[6]), Blob: bytes.Clone(claim.segment.Blob),
+				Incarnation: incarnation,
+			}},
 		}
 		if claim.Unordered {
 			claim.result.Left = &Remainder{MaxBatch: int(asInt4(r[7])), Next: asTime(r[8]), Leased: true}

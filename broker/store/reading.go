@@ -48,7 +48,8 @@ func (s *Store) FetchRanges(ctx context.Context, tenant uuid.UUID, entries []wir
 		queues[i], partitions[i], offsets[i], sizes[i], epochs[i] = e.Queue, e.Partition, e.Offset, e.MaxBytes, e.Epoch
 	}
 	out := make([]Range, n)
-	incarnation, err := s.queryIn(ctx, 0, "fetch", sqlFetchRanges, []any{tenant, queues, partitions, offsets, sizes, records, total, epochs}, func(rows pgx.Rows) error {
+	args := []any{tenant, queues, partitions, offsets, sizes, records, total, epochs}
+	incarnation, err := s.queryIn(ctx, 0, "fetch", sqlFetchRanges, args, func(rows pgx.Rows) error {
 		var entry int
 		var r Range
 		var id, base, end, share *int64
@@ -96,7 +97,10 @@ func (s *Store) Blobs(ctx context.Context, tenant uuid.UUID, incarnation Incarna
 	c.int8s(len(keys), func(i int) int64 { return keys[i].Base })
 	c.uuid(tenant)
 	err = runOn(ctx, conn.Conn(), blobsCall, c, func(r [][]byte) {
-		out[asInt8(r[0])-1] = StoredSegment{Base: asInt8(r[1]), End: asInt8(r[2]), CreatedAt: asTime(r[3]), Blob: bytes.Clone(r[4]), Incarnation: incarnation}
+		out[asInt8(r[0])-1] = StoredSegment{
+			Base: asInt8(r[1]), End: asInt8(r[2]), CreatedAt: asTime(r[3]), Blob: bytes.Clone(r[4]),
+			Incarnation: incarnation,
+		}
 	})
 	return out, err
 }

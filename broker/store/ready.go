@@ -86,7 +86,8 @@ func (b *claimBundle) ready(async bool, deadline int64) (execution, bool) {
 			}
 		}
 		out.Segments = append(out.Segments, StoredSegment{
-			Base: asInt8(r[readyBase]), End: asInt8(r[readyEnd]), CreatedAt: asTime(r[readyCreated]), Blob: bytes.Clone(r[readyBlob]), Incarnation: b.incarnation,
+			Base: asInt8(r[readyBase]), End: asInt8(r[readyEnd]), CreatedAt: asTime(r[readyCreated]), Blob: bytes.Clone(r[readyBlob]),
+			Incarnation: b.incarnation,
 		})
 	}}, true
 }

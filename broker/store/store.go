@@ -87,7 +87,9 @@ func (s *Store) query(ctx context.Context, op, sql string, args []any, each func
 
 // queryIn is query with ids among its arguments that were looked up in the known incarnation; 0: there are none. It returns the
 // incarnation of the database that answers, and fails when that is another one.
-func (s *Store) queryIn(ctx context.Context, known Incarnation, op, sql string, args []any, each func(pgx.Rows) error) (Incarnation, error) {
+func (s *Store) queryIn(ctx context.Context, known Incarnation, op, sql string, args []any,
+	each func(pgx.Rows) error,
+) (Incarnation, error) {
 	conn, err := s.acquire(ctx, op)
 	if err != nil {
 		return 0, err

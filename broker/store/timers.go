@@ -110,7 +110,9 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall, loc
 
 // resolvedBefore reports whether a partition id predates a restart or failover, after which it may name another partition.
 func (c *TimerCall) resolvedBefore(incarnation Incarnation) bool {
-	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Partition.Incarnation != 0 && w.Partition.Incarnation != incarnation })
+	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool {
+		return w.Partition.Incarnation != 0 && w.Partition.Incarnation != incarnation
+	})
 }
 
 // delay adds a microsecond per position, so that timers with equal delays fire in request order. A time that has passed
@@ -190,7 +192,8 @@ func (c *TimerCall) dedupArgs(incarnation Incarnation) []any {
 			continue
 		}
 		hash := segment.HashID(string(w.Op.TransactionID))
-		hashes[i], verified[i], windows[i], until[i] = hash[:], w.Verified.in(incarnation), w.Partition.DedupWindow.Microseconds(), string(w.Op.DedupUntil)
+		hashes[i], verified[i] = hash[:], w.Verified.in(incarnation)
+		windows[i], until[i] = w.Partition.DedupWindow.Microseconds(), string(w.Op.DedupUntil)
 		if w.Op.Replace {
 			replace = append(replace, int32(i+1))
 		}

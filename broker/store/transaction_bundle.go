@@ -73,7 +73,10 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 		if i := asInt8(ack[ackColOrdinal]) - 1; base == nil {
 			acks.advance(&jobs[i], ack)
 		} else {
-			pushes[order[i]] = PushVerdict{Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackColLast]), Incarnation: incarnation}
+			pushes[order[i]] = PushVerdict{
+				Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackColLast]),
+				Incarnation: incarnation,
+			}
 		}
 	}})
 	if errors.Is(err, errClaimFailed) {

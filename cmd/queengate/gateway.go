@@ -153,7 +153,8 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 // come before all that reach Redis, brokers, tenants or a certificate authority.
 func (g *gateway) addAnnouncer(brokers map[string][]string) {
 	o := presence.Options{
-		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.cache.Snapshot, Key: g.options.key, Brokers: brokers,
+		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.cache.Snapshot,
+		Key: g.options.key, Brokers: brokers,
 		InProcess: g.options.inProcess,
 	}
 	if g.options.cacheControlData {
@@ -203,7 +204,10 @@ func (g *gateway) newProxy() error {
 
 	cacheOptions := []plans.Option{plans.WithMaxAge(c.Gateway.BookMaxAge)}
 	if o.cacheControlData {
-		cacheOptions = append(cacheOptions, plans.WithFile(plans.File{Path: o.dir.Path("control.book"), Secret: o.key.Seed(), Origin: origin(o.pool)}))
+		cacheOptions = append(cacheOptions, plans.WithFile(plans.File{
+			Path: o.dir.Path("control.book"), Secret: o.key.Seed(),
+			Origin: origin(o.pool),
+		}))
 	}
 	g.cache = plans.NewCache(o.log.With("part", "book"), o.pool, 0, cacheOptions...)
 	g.metrics.MustRegister(g.cache)

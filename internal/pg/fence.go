@@ -160,7 +160,10 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 	if _, err := c.Exec(ctx, f.settings).ReadAll(); err != nil {
 		return fmt.Errorf("set up the session: %w", explainQueued(err))
 	}
-	return f.register(c, &session{incarnation: incarnation, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
+	return f.register(c, &session{
+		incarnation: incarnation, id: id, backend: backend, began: time.Now(), readOnly: readOnly,
+		greetedReadOnly: reportsReadOnly(c),
+	})
 }
 
 // checkTimeline refuses a replaced primary, and otherwise returns the number of its incarnation. A new timeline is saved

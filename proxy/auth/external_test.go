@@ -107,7 +107,10 @@ func (p *provider) serve(broken bool, keys ...map[string]any) {
 func (p *provider) external() *ExternalConfig {
 	roots := x509.NewCertPool()
 	roots.AddCert(p.Certificate())
-	return &ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Roots: roots, Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}})}
+	return &ExternalConfig{Fetcher: bearer.NewFetcher(bearer.FetcherConfig{
+		Roots:    roots,
+		Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
+	})}
 }
 
 // foreignWorld is two tenants of which the first believes a provider.
@@ -232,7 +235,8 @@ func TestTokensOfATenantsIssuer(t *testing.T) {
 			t.Parallel()
 			for _, use := range []string{"first", "second"} {
 				p, err := w.ask(c.token, now)
-				if c.ok && (err != nil || p.External == nil || p.External.Issuer != w.issuer || p.User != uuid.Nil || p.Key != nil || p.Roles != nil || p.Cluster != uuid.Nil) {
+				if c.ok && (err != nil || p.External == nil || p.External.Issuer != w.issuer || p.User != uuid.Nil || p.Key != nil || p.Roles != nil ||
+					p.Cluster != uuid.Nil) {
 					t.Errorf("%s use: %+v, %v", use, p, err)
 				}
 				if !c.ok && codeOf(err) != wire.Unauthorized {
@@ -287,7 +291,8 @@ func TestIssuersCountForTheirTenantAlone(t *testing.T) {
 	theirs.ID, theirs.Tenant, theirs.Name, theirs.Rules = uuid.New(), w.rival, "github", nil
 	w.contents.Issuers = append(w.contents.Issuers, &theirs)
 	p, err := w.verifier.Verify(w.snapshot(), Request{Authorization: []byte(token), Tenant: w.rival, Now: now})
-	if err != nil || p.External.Issuer != &theirs || p.Subject() != "github:repo:acme/orders" || codeOf(Allow(w.snapshot(), &p, w.other, wire.ClassProduce)) != wire.Forbidden {
+	if err != nil || p.External.Issuer != &theirs || p.Subject() != "github:repo:acme/orders" ||
+		codeOf(Allow(w.snapshot(), &p, w.other, wire.ClassProduce)) != wire.Forbidden {
 		t.Errorf("believed by both: %+v, %v", p, err)
 	}
 }
@@ -383,8 +388,12 @@ func TestWhatAnIssuersTokenRestsOnIsAskedEveryTime(t *testing.T) {
 		"another issuer's of that id": {func(w *externalWorld) {
 			w.contents.Revoked = []string{issuedID(&plans.Issuer{ID: uuid.New()}, "job-1")}
 		}, ""},
-		"the subject":           {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/orders"} }), wire.Unauthorized},
-		"another subject":       {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/other"} }), ""},
+		"the subject": {cut(func(w *externalWorld) plans.Cutoff {
+			return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/orders"}
+		}), wire.Unauthorized},
+		"another subject": {cut(func(w *externalWorld) plans.Cutoff {
+			return plans.Cutoff{Of: w.issuer.ID, Subject: "repo:acme/other"}
+		}), ""},
 		"all of the issuer":     {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.issuer.ID} }), wire.Unauthorized},
 		"all of the tenant":     {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.cluster.TenantID} }), wire.Unauthorized},
 		"all of another tenant": {cut(func(w *externalWorld) plans.Cutoff { return plans.Cutoff{Of: w.rival} }), ""},
@@ -456,7 +465,9 @@ func TestKeysOfAnIssuerTurn(t *testing.T) {
 		{"and after it", nil, ofNew, issuerPause, false, "", 2},
 		{"the old one beside it", nil, ofOld, issuerPause, true, "", 2},
 		{"a withdrawn key, until the next fetch", func() { w.provider.serve(false, fresh) }, ofOld, 2 * issuerPause, false, "", 2},
-		{"and after it", func() { w.verifier.external.tend(context.Background(), now.Add(20*time.Minute)) }, ofOld, 20 * time.Minute, true, wire.Unauthorized, 3},
+		{"and after it", func() {
+			w.verifier.external.tend(context.Background(), now.Add(20*time.Minute))
+		}, ofOld, 20 * time.Minute, true, wire.Unauthorized, 3},
 		{"an outage", func() { w.provider.serve(true) }, ofNew, 24*time.Hour + 20*time.Minute, false, "", 3},
 		{"for too long", nil, ofNew, 24*time.Hour + 20*time.Minute + 1, false, wire.Unauthorized, 3},
 		{"until it is over", func() { w.provider.serve(false, fresh) }, ofNew, 25 * time.Hour, false, "", 4},

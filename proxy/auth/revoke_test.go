@@ -23,19 +23,29 @@ func TestRevocationsReachTokensOfOurs(t *testing.T) {
 		change func(*world)
 		want   wire.Code
 	}{
-		"nothing":                         {nil, func(*world) {}, ""},
-		"the token":                       {nil, func(w *world) { w.contents.Revoked = []string{"token-1"} }, wire.Unauthorized},
-		"another token":                   {nil, func(w *world) { w.contents.Revoked = []string{"token-2"} }, ""},
-		"the session that it was made of": {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.contents.Revoked = []string{"session-1"} }, wire.Unauthorized},
-		"another session":                 {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.contents.Revoked = []string{"session-2"} }, ""},
-		"the user's tokens":               {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: soon}} }, wire.Unauthorized},
-		"the user's older tokens":         {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: now}} }, ""},
-		"a token that does not say when":  {jwt.MapClaims{"iat": nil}, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: now.Add(-time.Hour)}} }, wire.Unauthorized},
-		"another user's tokens":           {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: uuid.New(), Before: soon}} }, ""},
-		"all tokens of the tenant":        {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.TenantID, Before: soon}} }, wire.Unauthorized},
-		"all tokens of another tenant":    {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: w.other.TenantID, Before: soon}} }, ""},
-		"the role":                        {nil, func(w *world) { w.contents.Grants = nil }, wire.Forbidden},
-		"roles that it states, before":    {jwt.MapClaims{"roles": []string{"admin"}}, func(*world) {}, ""},
+		"nothing":       {nil, func(*world) {}, ""},
+		"the token":     {nil, func(w *world) { w.contents.Revoked = []string{"token-1"} }, wire.Unauthorized},
+		"another token": {nil, func(w *world) { w.contents.Revoked = []string{"token-2"} }, ""},
+		"the session that it was made of": {jwt.MapClaims{"sid": "session-1"}, func(w *world) {
+			w.contents.Revoked = []string{"session-1"}
+		}, wire.Unauthorized},
+		"another session": {jwt.MapClaims{"sid": "session-1"}, func(w *world) { w.contents.Revoked = []string{"session-2"} }, ""},
+		"the user's tokens": {nil, func(w *world) {
+			w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: soon}}
+		}, wire.Unauthorized},
+		"the user's older tokens": {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: now}} }, ""},
+		"a token that does not say when": {jwt.MapClaims{"iat": nil}, func(w *world) {
+			w.contents.Cutoffs = []plans.Cutoff{{Of: user, Before: now.Add(-time.Hour)}}
+		}, wire.Unauthorized},
+		"another user's tokens": {nil, func(w *world) { w.contents.Cutoffs = []plans.Cutoff{{Of: uuid.New(), Before: soon}} }, ""},
+		"all tokens of the tenant": {nil, func(w *world) {
+			w.contents.Cutoffs = []plans.Cutoff{{Of: w.cluster.TenantID, Before: soon}}
+		}, wire.Unauthorized},
+		"all tokens of another tenant": {nil, func(w *world) {
+			w.contents.Cutoffs = []plans.Cutoff{{Of: w.other.TenantID, Before: soon}}
+		}, ""},
+		"the role":                     {nil, func(w *world) { w.contents.Grants = nil }, wire.Forbidden},
+		"roles that it states, before": {jwt.MapClaims{"roles": []string{"admin"}}, func(*world) {}, ""},
 		"roles that it states, and it has no others": {
 			jwt.MapClaims{"roles": []string{"producer"}},
 			func(w *world) {

@@ -71,11 +71,14 @@ var mayImport = map[string][]string{
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/netconn", "internal/fair", "internal/findings", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing", "internal/kafkawire"},
 	"broker/store":             {"internal/parse", "broker/internal/idlepoll", "broker/internal/dbwork", "broker/internal/dedup", "broker/internal/jobid", "broker/internal/joblist", "broker/internal/lease", "broker/segment", "wire", "internal/movewire", "internal/pg", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/fair"},
-	"broker/groupcommit":       {"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/lanes", "broker/store", "broker/segment", "wire", "internal/fair", "internal/kafkawire", "internal/pg", "internal/tracing"},
-	"broker/segment":           {},
-	"broker/seal":              {},
-	"broker/park":              {"internal/small", "internal/fair"},
-	"broker/janitor":           {"broker/store", "internal/pg"},
+	"broker/groupcommit": {
+		"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/lanes", "broker/store", "broker/segment",
+		"wire", "internal/fair", "internal/kafkawire", "internal/pg", "internal/tracing",
+	},
+	"broker/segment": {},
+	"broker/seal":    {},
+	"broker/park":    {"internal/small", "internal/fair"},
+	"broker/janitor": {"broker/store", "internal/pg"},
 
 	"proxy": {
 		"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule",
@@ -109,7 +112,10 @@ var mayImport = map[string][]string{
 	"broker/internal/idlepoll":  {},
 	"broker/internal/dedup":     {"broker/segment"},
 
-	"broker/internal/dedupindex": {"broker/groupcommit", "broker/internal/dbwork", "broker/internal/dedup", "broker/store", "internal/fair", "internal/wait"},
+	"broker/internal/dedupindex": {
+		"broker/groupcommit", "broker/internal/dbwork", "broker/internal/dedup", "broker/store",
+		"internal/fair", "internal/wait",
+	},
 
 	"broker/internal/jobid":    {"broker/segment", "wire"},
 	"broker/internal/joblist":  {"wire"},
@@ -121,25 +127,55 @@ var mayImport = map[string][]string{
 	"broker/internal/activity": {"broker/internal/idlepoll", "broker/store"},
 	"broker/internal/history":  {"broker/internal/dbwork", "broker/park", "broker/store", "internal/httpkit", "wire", "internal/fair"},
 	"broker/internal/streams":  {"broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
-	"broker/internal/timers":   {"broker/internal/jobid", "broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "internal/pg", "wire"},
-	"broker/internal/stats":    {"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/segment", "broker/store", "internal/httpkit", "wire"},
-	"broker/internal/dlq":      {"broker/internal/dbwork", "broker/internal/dedup", "broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/cache", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
-	"broker/internal/browse":   {"broker/seal", "broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi", "broker/internal/joblist", "broker/internal/payload", "broker/segment", "broker/store", "wire"},
-	"broker/internal/manage":   {"internal/parse", "broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/pg", "internal/usagewire"},
+	"broker/internal/timers": {
+		"broker/internal/jobid", "broker/groupcommit", "broker/internal/authn", "broker/internal/batch",
+		"broker/internal/dbwork", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store",
+		"internal/fair", "internal/httpkit", "internal/pg", "wire",
+	},
+	"broker/internal/stats": {
+		"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/segment",
+		"broker/store", "internal/httpkit", "wire",
+	},
+	"broker/internal/dlq": {
+		"broker/internal/dbwork", "broker/internal/dedup", "broker/groupcommit", "broker/internal/authn",
+		"broker/internal/batch", "broker/internal/cache", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload",
+		"broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire",
+	},
+	"broker/internal/browse": {
+		"broker/seal", "broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi",
+		"broker/internal/joblist", "broker/internal/payload", "broker/segment", "broker/store", "wire",
+	},
+	"broker/internal/manage": {
+		"internal/parse", "broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire",
+		"broker/internal/kafka/coordinator", "internal/kafkawire", "internal/pg", "internal/usagewire",
+	},
 
 	"broker/internal/jobactions": {"broker/internal/dlq", "broker/internal/httpapi", "broker/internal/jobid", "broker/segment", "broker/store", "wire"},
 
-	"internal/epoch":                    {},
-	"internal/kafkawire":                {"wire", "internal/epoch"},
-	"proxy/internal/kafka":              {"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "quota", "wire", "internal/kafkawire", "internal/netconn", "internal/fair"},
-	"broker/internal/kafka":             {"broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork", "broker/internal/httpapi", "broker/internal/kafka/coordinator", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "internal/kafkawire", "internal/netconn", "wire"},
+	"internal/epoch":     {},
+	"internal/kafkawire": {"wire", "internal/epoch"},
+	"proxy/internal/kafka": {
+		"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "quota", "wire",
+		"internal/kafkawire", "internal/netconn", "internal/fair",
+	},
+	"broker/internal/kafka": {
+		"broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork",
+		"broker/internal/httpapi", "broker/internal/kafka/coordinator", "broker/segment", "broker/store", "internal/fair", "internal/httpkit",
+		"internal/kafkawire", "internal/netconn", "wire",
+	},
 	"broker/internal/kafka/coordinator": {"internal/kafkawire"},
 
-	"broker/internal/changefeed":  {"broker/internal/httpapi", "broker/store"},
-	"broker/internal/transfer":    {"broker/internal/httpapi", "broker/internal/spooling", "broker/seal", "broker/store", "internal/movewire", "wire", "internal/kafkawire"},
-	"broker/internal/copyguard":   {"internal/pg", "wire"},
-	"broker/internal/dbhealth":    {"wire"},
-	"broker/internal/spooling":    {"broker/groupcommit", "broker/internal/authn", "broker/internal/dbwork", "broker/internal/hint", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/spool", "wire"},
+	"broker/internal/changefeed": {"broker/internal/httpapi", "broker/store"},
+	"broker/internal/transfer": {
+		"broker/internal/httpapi", "broker/internal/spooling", "broker/seal", "broker/store", "internal/movewire",
+		"wire", "internal/kafkawire",
+	},
+	"broker/internal/copyguard": {"internal/pg", "wire"},
+	"broker/internal/dbhealth":  {"wire"},
+	"broker/internal/spooling": {
+		"broker/groupcommit", "broker/internal/authn", "broker/internal/dbwork", "broker/internal/hint",
+		"broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/spool", "wire",
+	},
 	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
 
 	"mesh":           {"internal/textfile"},

@@ -74,8 +74,10 @@ func TestSegmentsThatNobodyReadsAreForgotten(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0})
 		c.Sweep(time.Now().Add(-time.Second))
-		if c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0}).Reader == nil || c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 1}).Reader != nil {
-			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0}).Reader != nil, c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 1}).Reader != nil)
+		if c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0}).Reader == nil ||
+			c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 1}).Reader != nil {
+			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 0}).Reader != nil,
+				c.Get(SegmentKey{Incarnation: 1, Partition: 1, Base: 1}).Reader != nil)
 		}
 		c.Sweep(time.Now().Add(time.Second))
 		if c.segments.Len() != 0 || c.segments.Size() != 0 {

@@ -267,7 +267,10 @@ func (d *drainBatch) storeRound(round [][]*batchRecord) error {
 		for k, r := range run {
 			frames[k] = segment.Frame{TransactionID: r.rec.TransactionID, Payload: r.rec.Payload, ProducerSub: r.rec.ProducerSub}
 		}
-		runs[i] = Run{Partition: run[0].partition.resolved, Lookback: d.lookback(run), Frames: frames, Results: make([]groupcommit.Result, len(run))}
+		runs[i] = Run{
+			Partition: run[0].partition.resolved, Lookback: d.lookback(run), Frames: frames,
+			Results: make([]groupcommit.Result, len(run)),
+		}
 	}
 	d.s.deps.Store(runs)
 	var retryErr error

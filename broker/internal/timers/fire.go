@@ -175,7 +175,10 @@ func (f *firer) record(batches []*store.TimerBatch, verdicts []store.PushVerdict
 		switch p, v := &b.Partition, &verdicts[i]; v.Status {
 		case store.PushStored:
 			delete(f.conflicts, p.ID)
-			fired = append(fired, groupcommit.Committed{Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue, LastOffset: v.LastOffset, Count: len(b.Frames)})
+			fired = append(fired, groupcommit.Committed{
+				Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue,
+				LastOffset: v.LastOffset, Count: len(b.Frames),
+			})
 			for _, at := range b.DeliverAt {
 				f.lateness.Observe(v.CreatedAt.Sub(at).Seconds())
 			}

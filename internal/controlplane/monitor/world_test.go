@@ -74,7 +74,10 @@ func newWorld(t *testing.T) *world {
 	w.acme, w.rival = w.newTenant("acme", "eu"), w.newTenant("rival", "eu")
 	log := slog.New(slog.DiscardHandler)
 	w.cache = plans.NewCache(log, w.pool, time.Hour)
-	w.options = Options{Log: log, Pool: w.pool, Interval: interval, Cells: w, Snapshot: w.cache.Snapshot, FileCertificates: func() []*x509.Certificate { return nil }}
+	w.options = Options{
+		Log: log, Pool: w.pool, Interval: interval, Cells: w, Snapshot: w.cache.Snapshot,
+		FileCertificates: func() []*x509.Certificate { return nil },
+	}
 	return w
 }
 

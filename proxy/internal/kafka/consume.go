@@ -30,7 +30,10 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		return c.fetchPartly(req, denied)
 	}
 	wait := min(time.Duration(req.MaxWaitMillis)*time.Millisecond, wire.MaxFetchWait)
-	call := &Call{Route: kafkawire.Fetch, Body: kafkawire.AppendRequest(nil, kafkawire.Client{}, req), Cost: quota.Request{Cost: wire.CostDelivery}}
+	call := &Call{
+		Route: kafkawire.Fetch, Body: kafkawire.AppendRequest(nil, kafkawire.Client{}, req),
+		Cost: quota.Request{Cost: wire.CostDelivery},
+	}
 	if len(req.Topics) > 0 {
 		call.Target = req.Topics[0].Topic
 	}

@@ -359,7 +359,8 @@ var All = append([]Mutant{
 	},
 	{
 		"a gateway keeps nothing for a start without its control database",
-		edit("plans/cache.go", "func WithFile(f File) Option { return func(b *Cache) { b.file = newFileWriter(b.log, f) } }", "func WithFile(File) Option { return func(*Cache) {} }"),
+		edit("plans/cache.go", "func WithFile(f File) Option { return func(b *Cache) { b.file = newFileWriter(b.log, f) } }",
+			"func WithFile(File) Option { return func(*Cache) {} }"),
 		Kill{Run: gates("G8", "N23:reboot"), Rule: "EXT"}.
 			andTest("./plans", "TestCacheStartsFromItsFileDuringAnOutage"),
 	},

@@ -217,7 +217,10 @@ func (c *Config) BrokerOptions(log *slog.Logger) (broker.Config, error) {
 		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), EnforceRetryDelay: b.RetryDelay, SubscriptionMode: b.SubscriptionMode,
 		WindowFull: b.WindowBatch, PopTimeout: c.PopTimeout, Hostname: b.Name,
 		Autopilot: b.Autopilot, AutopilotBatch: b.AutopilotBatch, AutopilotDwellPops: b.AutopilotDwellPops,
-		GroupCommit:     groupcommit.Config{MaxPendingBytes: b.MaxPendingBytes, MaxBundlePartitions: b.BundlePartitions, DedupCacheBytes: mebibytes(b.DedupCacheMB)},
+		GroupCommit: groupcommit.Config{
+			MaxPendingBytes: b.MaxPendingBytes, MaxBundlePartitions: b.BundlePartitions,
+			DedupCacheBytes: mebibytes(b.DedupCacheMB),
+		},
 		LeaseCacheBytes: mebibytes(b.LeaseCacheMB), SegmentCacheBytes: mebibytes(b.SegmentCacheMB),
 		HistoryKeep: time.Duration(b.HistoryDays) * 24 * time.Hour, TraceKeep: time.Duration(b.TraceDays) * 24 * time.Hour,
 		Encryption: keyring, Ephemeral: b.Ephemeral, Rescue: b.Rescue,
