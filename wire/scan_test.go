@@ -251,7 +251,7 @@ func TestConfigureModes(t *testing.T) {
 		"merge keeps what is omitted":                    {`{"queue":"q","mode":"merge","options":{"retryLimit":1}}`, ConfigureReplace, func(o *QueueOptions) { o.RetryLimit = 1 }},
 		"null restores a default under merge":            {`{"queue":"q","mode":"merge","options":{"leaseTime":null}}`, ConfigureReplace, func(o *QueueOptions) { o.LeaseTime = 300 }},
 		"an absent mode is the setting's":                {`{"queue":"q","options":{}}`, ConfigureMerge, func(*QueueOptions) {}},
-		"options at the top level":                       {`{"queue":"q","leaseTime":5,"mode":"merge"}`, ConfigureReplace, func(o *QueueOptions) { o.LeaseTime = 5 }},
+		"old clients send options at the top":            {`{"queue":"q","leaseTime":5,"mode":"merge"}`, ConfigureReplace, func(o *QueueOptions) { o.LeaseTime = 5 }},
 		"inside options wins, namespace is read outside": {`{"queue":"q","leaseTime":5,"namespace":"n","mode":"merge","options":{"leaseTime":6}}`, ConfigureReplace, func(o *QueueOptions) { o.LeaseTime, o.Namespace = 6, "n" }},
 		"flags": {`{"queue":"q","mode":"merge","options":{"deadLetterQueue":false,"retentionEnabled":true}}`, ConfigureReplace, func(o *QueueOptions) { o.DeadLetterQueue, o.RetentionEnabled = false, true }},
 	}

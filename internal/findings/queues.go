@@ -246,7 +246,8 @@ func deadLetters(queues []Queue) (all []Finding) {
 	for _, q := range queues {
 		if q.Messages.DeadLetter > 0 {
 			all = append(all, Finding{
-				ID: ID(DeadLetters, q.Name), Kind: DeadLetters, Severity: Warning, Size: q.Messages.DeadLetter, Queue: q.Name, Page: Page("dead-letters", "queue", q.Name),
+				ID: ID(DeadLetters, q.Name), Kind: DeadLetters, Severity: Warning, Size: q.Messages.DeadLetter,
+				Queue: q.Name, Page: Page("dead-letters", "queue", q.Name),
 				Text: Plural(q.Messages.DeadLetter, "dead letter") + " to review in " + Name(q.Name), Ended: Name(q.Name) + " has no more dead letters",
 			})
 		}

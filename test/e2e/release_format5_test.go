@@ -143,7 +143,9 @@ func queenctlOf(t *testing.T, s *system, program string) func(args ...string) st
 	contexts := filepath.Join(t.TempDir(), "contexts.yaml")
 	return func(args ...string) string {
 		login := s.proc.Credentials
-		command := []string{"QUEENCTL_URL=" + login.GatewayURL, "QUEENCTL_OPERATOR_KEY=" + login.OperatorKey, "QUEENCTL_CONFIG=" + contexts, program}
+		command := []string{
+			"QUEENCTL_URL=" + login.GatewayURL, "QUEENCTL_OPERATOR_KEY=" + login.OperatorKey, "QUEENCTL_CONFIG=" + contexts, program,
+		}
 		return commandOutput(t, "env", append(command, args...)...)
 	}
 }

@@ -118,23 +118,28 @@ func TestReleasedGatewayTakesTurnsWithTheMonitor(t *testing.T) {
 	c := s.newCluster(t, `{}`)
 	// Only the delivery log is read, and a private address is never called.
 	s.asOperator(t).want(201, "POST /clusters/"+c.slug+"/webhooks", m{
-		"url": "https://localhost:1", "events": []string{"finding.opened", "finding.resolved", "alert.dead_letters"}, "thresholds": m{"dead_letters": 0},
+		"url": "https://localhost:1", "events": []string{"finding.opened", "finding.resolved", "alert.dead_letters"},
+		"thresholds": m{"dead_letters": 0},
 	})
 	c.push(t, items("q", "p", "m", 1))
-	s.exec(t, "INSERT INTO queen.retention_history (tenant_id, queue, kind, messages, raw_bytes, unfinished) SELECT tenant_id, name, 'retention', 7, 0, 7 FROM queen.queues")
-	c.expect(t, `POST /ack {"transactionId":"m-0","partitionId":"`+c.pop(t, "q", "wait=true").PartitionID+`","status":"dlq"}`, 200, `"dlq":true`)
+	s.exec(t, `INSERT INTO queen.retention_history (tenant_id, queue, kind, messages, raw_bytes, unfinished)
+		SELECT tenant_id, name, 'retention', 7, 0, 7 FROM queen.queues`)
+	partition := c.pop(t, "q", "wait=true").PartitionID
+	c.expect(t, `POST /ack {"transactionId":"m-0","partitionId":"`+partition+`","status":"dlq"}`, 200, `"dlq":true`)
 
 	// Each lease ends at once, and only the other gateway may take it. Its fence counts the turns.
 	s.exec(t, `CREATE FUNCTION public.take_turns() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 			NEW.until := '-infinity';
 			RETURN CASE WHEN NEW.holder <> OLD.holder OR OLD.until > now() THEN NEW END;
 		END $$;
-		CREATE TRIGGER take_turns BEFORE UPDATE ON queengate.leases FOR EACH ROW WHEN (NEW.task = 'finding_checks') EXECUTE FUNCTION public.take_turns()`)
+		CREATE TRIGGER take_turns BEFORE UPDATE ON queengate.leases FOR EACH ROW WHEN (NEW.task = 'finding_checks')
+		EXECUTE FUNCTION public.take_turns()`)
 	var events string
 	var turn, reportedAt int
 	testkit.Eventually(t, testkit.Patience, "three events, and then 20 more turns", func() bool {
 		noError(t, s.db.QueryRow(t.Context(), `SELECT (SELECT coalesce(max(fence), 0) FROM queengate.leases WHERE task = 'finding_checks'),
-			array_to_string(ARRAY(SELECT concat_ws(' ', type, data->>'kind') FROM queengate.webhook_deliveries ORDER BY 1), ', ')`).Scan(&turn, &events))
+			array_to_string(ARRAY(SELECT concat_ws(' ', type, data->>'kind')
+				FROM queengate.webhook_deliveries ORDER BY 1), ', ')`).Scan(&turn, &events))
 		if strings.Count(events, ",") < 2 {
 			reportedAt = turn
 		}

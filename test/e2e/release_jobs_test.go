@@ -122,7 +122,8 @@ func TestReleasedBrokersServeReusedIDs(t *testing.T) {
 	old("GET", pop, "").shows(t, 200, `"data":1`)
 
 	old("POST", "/timers", `[{"op":"push","queue":"q","txn":"x","payload":"Mg==","delayMs":0}]`).shows(t, 200, `"duplicate"`)
-	today("POST", "/timers", `[{"op":"push","queue":"q","txn":"x","payload":"Mw==","delayMs":3600000,"replace":true}]`).shows(t, 200, `"scheduled"`)
+	const replacement = `[{"op":"push","queue":"q","txn":"x","payload":"Mw==","delayMs":3600000,"replace":true}]`
+	today("POST", "/timers", replacement).shows(t, 200, `"scheduled"`)
 	old("POST", "/queues/q/jobs/retry", `{"transactionId":"x"}`).shows(t, 200, `"retried":true`) // wakes its firing loop
 	old("GET", pop, "").shows(t, 200, `"data":3`)
 }

@@ -42,7 +42,8 @@ func awaitRefusal(t *testing.T, server *stack.Server) {
 // This follows the manual's section "From an older release" with separate processes, and makes each mistake on the way.
 func TestReleasesUpgradeByStopMigrateAndStart(t *testing.T) {
 	forReleases(t, 1, func(t *testing.T, rel release) {
-		s := stack.Start(t, stack.Options{Binary: rel.server(), Gateways: 1, DSN: pgtest.DSN(t), Env: []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s"}})
+		env := []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s"}
+		s := stack.Start(t, stack.Options{Binary: rel.server(), Gateways: 1, DSN: pgtest.DSN(t), Env: env})
 		gateway, broker := s.Gateways[0], s.Brokers[0]
 		api := jsonClient("http://"+gateway.Addr, http.DefaultClient, s.Cells[0].Key)
 		api.Push(t, items("q", "p", "before", 2))

@@ -123,7 +123,8 @@ func TestBucketsOfReleasedGatewaysAreRead(t *testing.T) {
 		"0.4.0 after a later release": "[5000000,0,111,3000000,40000000,0,0,0,0,0, 0,1000000,9000000,[4,0,10000000,8000000,100]]",
 	} {
 		keys := newKeys("7", "b")
-		if err := client.Eval(t.Context(), `return redis.call('SET', KEYS[7], cmsgpack.pack(cjson.decode(ARGV[1])))`, keys, value).Err(); err != nil {
+		const store = `return redis.call('SET', KEYS[7], cmsgpack.pack(cjson.decode(ARGV[1])))`
+		if err := client.Eval(t.Context(), store, keys, value).Err(); err != nil {
 			t.Fatal(err)
 		}
 		rate := Rate{PerSecond: 3e6, Burst: 40e6, ShareCapacity: 10e6, Mode: Enforce, Amount: 1e6, Need: 1e6}

@@ -261,7 +261,9 @@ var All = append([]Mutant{
 	},
 	{
 		"the size of a payload is judged before the plan's counts",
-		edit("quota/order.go", "	for i := from; i < to; i++ {\n", "	for i := from; i < to; i++ {\n		i := i\n		switch i {\n		case limitQueues:\n			i = limitPayload\n		case limitPartitions, limitBody, limitPayload:\n			i--\n		}\n"),
+		edit("quota/order.go", "	for i := from; i < to; i++ {\n",
+			"	for i := from; i < to; i++ {\n		i := i\n		switch i {\n		case limitQueues:\n			i = limitPayload\n"+
+				"		case limitPartitions, limitBody, limitPayload:\n			i--\n		}\n"),
 		Kill{Run: gates("G4", "none"), Rule: "C7"}.
 			andTest("./quota", "TestFirstRefusalInOrderWins"),
 	},

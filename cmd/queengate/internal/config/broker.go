@@ -83,10 +83,12 @@ func (c *Broker) declare(s *conf.Set) {
 	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Maximum bytes of pushes waiting for the database. One tenant may use half, two a third each, and so on.", 1<<20, 1<<40)
 	conf.Int(s, &c.WindowBatch, "window_batch", "A queue's windowBuffer delay ends early once a partition has this many messages waiting.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
 	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
-	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.", []string{"replace", "merge"})
+	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.",
+		[]string{"replace", "merge"})
 	s.Bool(&c.RetryDelay, "enforce_retry_delay", "Turn the retryDelay of a configure call into a fixed backoff.")
 	s.Enum(&c.SubscriptionMode, "subscription_mode", "Default start of a new consumer group: new messages only, or all retained ones.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
-	s.Bool(&c.LeaseAsync, "lease_async_commit", "Grant leases without waiting for the disk: faster, but a crash of the database may let two workers overlap on a batch.")
+	s.Bool(&c.LeaseAsync, "lease_async_commit",
+		"Grant leases without waiting for the disk: faster, but a crash of the database may let two workers overlap on a batch.")
 	s.String(&c.Name, "name", "Name of this broker in the metrics history; defaults to the host name.", conf.Env("QUEEN_SERVER_ID"))
 	s.String(&c.TimelineFile, "timeline_file", "File that records the highest PostgreSQL timeline seen, so that a restarted broker refuses a replaced primary. Defaults to timelines in the spool folder; without a spool it is kept in memory.")
 	s.Bool(&c.Migrate, "migrate", "Bring the schema of the database up to date at the start; `up` always does.", conf.Env("QUEEN_APPLY_SCHEMA"))

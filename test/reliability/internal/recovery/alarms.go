@@ -71,7 +71,8 @@ func (r *run) prepareAlarms(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.lab.Do(ctx, "SELECT queengate.add_owner($1, queengate.create_user($1, 'owner@rel.test')), queengate.schedule_deletion($1, NULL)", t.ID)
+	return r.lab.Do(ctx, `SELECT queengate.add_owner($1, queengate.create_user($1, 'owner@rel.test')),
+		queengate.schedule_deletion($1, NULL)`, t.ID)
 }
 
 // countAlarms counts and logs the claims, once a gateway has copied the cell's epochs to the audit log. The load must have stopped.
