@@ -97,7 +97,7 @@ func TestReleasedBrokersDamageNothingOnTodaysSchema(t *testing.T) {
 		db, addr := pgtest.New(t, migrations.Broker), testkit.FreeAddr(t)
 		env := []string{
 			"QUEENGATE_POSTGRES_DSN=" + db.Config().ConnString(), "QUEENGATE_POSTGRES_BROKER_POOL=8", "QUEENGATE_BROKER_TENANCY=false",
-			"QUEENGATE_BROKER_SPOOL_DIR=" + testkit.ScratchDir(t), "QUEENGATE_BROKER_DRAIN_DELAY=0s",
+			"QUEENGATE_BROKER_SPOOL_DIR=" + testkit.ScratchDir(t), "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_LOG_LEVEL=debug",
 		}
 		startBroker := func(binary string) *stack.Server {
 			broker := &stack.Server{Binary: binary, Command: "broker", Ops: testkit.FreeAddr(t), Env: env, Args: []string{"--broker", addr}}
@@ -119,10 +119,14 @@ func TestReleasedBrokersDamageNothingOnTodaysSchema(t *testing.T) {
 		noError(t, err)
 
 		old := startBroker(rel.server())
-		testkit.Eventually(t, testkit.Patience, "the release to store its spool, or to name a missing routine", func() bool {
+		refusals := 1
+		if rel.format() == 1 { // it gives up on a message after five attempts
+			refusals = 6
+		}
+		testkit.Eventually(t, testkit.Patience, "the release to store its spool, or to say that it is too old", func() bool {
 			segments, err := db.Exec(t.Context(), "SELECT FROM queen.log_segments")
 			noError(t, err)
-			return segments.RowsAffected() == 2 || strings.Contains(old.Output(), "does not exist")
+			return segments.RowsAffected() == 2 || strings.Count(old.Output(), migrations.ErrTooOld.Error()) >= refusals
 		})
 		accepted := []string{"stored", "spooled"}
 		if r := push("late"); r.status == 201 && !strings.Contains(string(r.body), `"error"`) {
