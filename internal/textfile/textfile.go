@@ -15,8 +15,8 @@ import (
 // maxBytes is far above any settings file or bundle of certificates.
 const maxBytes = 4 << 20
 
-// Concatenated PEM files each bring their byte order mark, and a PEM reader would silently skip the block behind it.
-var markBeforePEM = regexp.MustCompile("\ufeff+-----BEGIN")
+// Concatenated PEM files each bring their byte order mark, and a PEM reader would silently skip the block beside it.
+var markBesidePEM = regexp.MustCompile("\ufeff*(-----BEGIN|-----END [A-Z0-9 ]+-----)\ufeff*")
 
 // Read returns the contents of a file without a leading byte order mark. UTF-16 with such a mark, which Windows PowerShell
 // writes, is converted to UTF-8. All else stays as it is, since a secret may be any bytes.
@@ -41,5 +41,5 @@ func Read(name string) ([]byte, error) {
 	if replacement := []byte("\ufffd"); bytes.HasSuffix(text, replacement) && !bytes.HasSuffix(saved, replacement) {
 		return nil, fmt.Errorf("%s begins as UTF-16 but ends in an incomplete character: save it as UTF-8", name)
 	}
-	return markBeforePEM.ReplaceAll(text, []byte("-----BEGIN")), nil
+	return markBesidePEM.ReplaceAll(text, []byte("$1")), nil
 }

@@ -25,6 +25,7 @@ func TestRead(t *testing.T) {
 		"UTF-16 big endian":    {"\xfe\xff\x00a\x00\xe9", "aé"},
 		"concatenated PEM":     {bom + "-----BEGIN A\n" + bom + "-----BEGIN B\n", "-----BEGIN A\n-----BEGIN B\n"},
 		"PEM after two marks":  {"-----BEGIN A\n" + bom + bom + "-----BEGIN B\n", "-----BEGIN A\n-----BEGIN B\n"},
+		"a mark after PEM":     {"-----END A-----" + bom + "\n", "-----END A-----\n"},
 		"UTF-16, not ASCII":    {"\xff\xfe\xe9\x00a\x00", "éa"},
 		"UTF-16, empty":        {"\xff\xfe", ""},
 		"binary secret":        {"\xff\x91\x07\x00" + bom + "\ufffd", "\xff\x91\x07\x00" + bom + "\ufffd"},
