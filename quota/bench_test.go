@@ -131,6 +131,6 @@ func BenchmarkRefusedPush(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		req.Fingerprint++
-		g.Admit(c, req, start)
+		_, _, _ = g.Admit(c, req, start) // all but the first are refused
 	}
 }

@@ -388,7 +388,7 @@ func TestFirstRefusalInOrderWins(t *testing.T) {
 						g := newLedger(t, names)
 						// The order in which faults come about must not matter.
 						c, req := provoke(t, g, names, cost, second, first)
-						refused(t, g, c, req, start, first.code, first.limit)
+						_ = refused(t, g, c, req, start, first.code, first.limit)
 					})
 				})
 			}

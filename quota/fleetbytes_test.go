@@ -132,7 +132,7 @@ func TestMeasurementIncludesEarlierPushes(t *testing.T) {
 func TestAFleetsCapIsEdited(t *testing.T) {
 	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
 		o.measure(1000)
-		refused(t, o.limiters[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+		_ = refused(t, o.limiters[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		o.cluster = edited(o.cluster, retained(1050))
 		for i, g := range o.limiters {
 			if a, _, err := g.Admit(o.cluster, bytesOf(1), o.now); err != nil {
@@ -181,7 +181,7 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 					t.Errorf("%d messages were let in", o.stored-stored)
 				}
 				o.measure(10_000)
-				refused(t, o.limiters[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+				_ = refused(t, o.limiters[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 				o.pass(5 * time.Second)
 				o.measure(5000)
 				if !o.offer(o.limiters[len(o.limiters)-1], 1, 10) {

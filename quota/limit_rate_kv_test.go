@@ -13,7 +13,7 @@ func kvRates(l *plans.Limits) { l.KVReadsPerSecond, l.KVWritesPerSecond = new(10
 func TestKVRates(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(kvRates, requestRate(100, 100)))
-		refused(t, g, c, &Request{KVWrites: 11}, start, wire.BatchExceedsBurst, plans.LimitKVWrites)
+		_ = refused(t, g, c, &Request{KVWrites: 11}, start, wire.BatchExceedsBurst, plans.LimitKVWrites)
 		g.Refund(admit(t, g, c, &Request{KVReads: 20, KVWrites: 10}, start), start)
 		admit(t, g, c, &Request{KVWrites: 10}, start)
 		err := refused(t, g, c, &Request{KVReads: 20, KVWrites: 5}, start, wire.RateLimited, plans.LimitKVWrites)
@@ -21,15 +21,15 @@ func TestKVRates(t *testing.T) {
 			t.Errorf("wait %v, want 1s", err.RetryAfter)
 		}
 		// A transaction that acknowledges may go into debt for its request, but not for its writes.
-		refused(t, g, c, &Request{Cost: wire.CostSettle, KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
+		_ = refused(t, g, c, &Request{Cost: wire.CostSettle, KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
 		admit(t, g, c, &Request{KVReads: 20}, start) // the refusal took no reads
-		refused(t, g, c, &Request{KVReads: 1}, start, wire.RateLimited, plans.LimitKVReads)
+		_ = refused(t, g, c, &Request{KVReads: 1}, start, wire.RateLimited, plans.LimitKVReads)
 		admit(t, g, c, push(1), start)
 		admit(t, g, edited(c, limits(kvRates, modes(plans.Shadow, plans.LimitKVReads))), &Request{KVReads: 1}, start)
 		admit(t, g, c, &Request{KVWrites: 5}, start.Add(time.Second))
 
 		readOnly := clusterWith(func(l *plans.Limits) { l.KVWritesPerSecond = new(0.0) })
-		refused(t, g, readOnly, &Request{KVWrites: 1}, start, wire.QuotaExceeded, plans.LimitKVWrites)
+		_ = refused(t, g, readOnly, &Request{KVWrites: 1}, start, wire.QuotaExceeded, plans.LimitKVWrites)
 		admit(t, g, readOnly, &Request{KVReads: 1000}, start)
 	})
 }
@@ -43,7 +43,7 @@ func TestGatewaysShareKVRates(t *testing.T) {
 		t.Errorf("the other gateway sees %v tokens, want 4", level)
 	}
 	admit(t, b, c, &Request{KVWrites: 4}, start)
-	refused(t, a, c, &Request{KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
+	_ = refused(t, a, c, &Request{KVWrites: 1}, start, wire.RateLimited, plans.LimitKVWrites)
 	a.Refund(first, start)
 	heard(a)
 	admit(t, b, c, &Request{KVWrites: 6}, start)
