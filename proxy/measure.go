@@ -44,7 +44,7 @@ func (m *pushCounter) take(i int, item wire.PushItem) error {
 	return nil
 }
 
-// count adds a pushed message to ask.
+// count adds a pushed message to quotaReq.
 func count(quotaReq *quota.Request, pairs *pairSet, i int, item *wire.PushItem) {
 	n := int64(item.Size())
 	quotaReq.Messages++

@@ -17,7 +17,8 @@ import (
 )
 
 // A long poll that gets no poll slot is forwarded as a pop that does not wait, and is refused only if that finds nothing.
-// Idle polls of one queue therefore cannot keep another queue from being served.
+// Idle polls of one queue therefore cannot keep another queue from being served. The refusal is the 429 of quota/limit_polls.go,
+// with a Retry-After of at most noSlotRetry. If the plan sets max_delay_ms, the client gets an empty response instead.
 
 const (
 	// noSlotRetry bounds the Retry-After of that refusal, since a message may arrive long before a slot is free.

@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A scanner validates a request body and returns ask with the body's cost added. It may also record in the exchange what
+// A scanner validates a request body and returns quotaReq with the body's cost added. It may also record in the exchange what
 // the body says about routing and permissions. The quota.Request is passed by value so that it stays on the stack.
 type scanner func(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error)
 

@@ -11,9 +11,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// grants says who may use each class of route: an API key with one of the scopes, or a user with one of the roles. A rule of a
-// tenant's issuer may give either. Every route has one class, in the route table of package wire. Nobody may use a class that
-// is missing here.
+// grants says who may use each class of data route: an API key with one of the scopes, or a user with one of the roles. A JWT from
+// a tenant's own identity provider gets either from that tenant's rules. Every route has one class, in the route table of package
+// wire. Nobody may use a class that is missing here. The console API has its own table, in proxy/control/access.go.
 //
 // Roles are not ranked: a producer may not consume, and a consumer may not push. The admin role may do everything, but the
 // admin scope allows neither producing nor consuming.
@@ -21,8 +21,8 @@ import (
 // An operation in a body also needs its own class. For example, a transaction that acknowledges needs ClassConsume too, and a
 // stream cycle that pushes needs ClassProduce.
 var grants = [...]grant{
-	// Push, also to an ephemeral queue or through Kafka; run a transaction; schedule a timer; write a KV key; acquire or renew
-	// a lock.
+	// Push, which may create the queue, also to an ephemeral queue or through Kafka; run a transaction; schedule a timer; write a
+	// KV key; acquire or renew a lock.
 	wire.ClassProduce: {
 		scopes: plans.ScopeProduce,
 		roles:  rolesOf(plans.RoleAdmin, plans.RoleProducer),
