@@ -2,8 +2,8 @@
 // in fasthttp or avoids a cost in the Go runtime. From the socket upwards:
 //
 //  1. Package rawio makes small reads and writes as raw system calls. The net package announces each call to the
-//     scheduler, which wakes its monitor thread and can move the processor to another thread. A one-off comparison,
-//     which no benchmark repeats, gave 5% lower median latency and a 5% higher rate through the gateway.
+//     scheduler, which wakes its monitor thread and can move the processor to another thread. test/bench/figures.md
+//     has its gain, and how to measure it.
 //  2. [WithLazyDeadlines] makes deadlines cheap to extend. fasthttp moves them several times per request, and each move
 //     would reset a runtime timer. BenchmarkDeadlines measures it. The gateway also uses it towards brokers.
 //  3. In the gateway, TLS and its own connection type come next.
