@@ -55,8 +55,8 @@ type ordinaryEvent struct {
 // TestOrdinaryClientsGetPromptAndTrueAnswers lets clients with default settings meet each event, in a cluster of their own.
 // The documented refusal must arrive without a delay by the budget of refusals, allowed calls must pass, and confirmed
 // messages must be stored in order. The gateway counts the delays, so only a server without enough CPU time can cause a false failure.
+// Its cases fill two cores, so it does not run beside the package's other tests.
 func TestOrdinaryClientsGetPromptAndTrueAnswers(t *testing.T) {
-	t.Parallel()
 	const defaultThrottle = "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=120"
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{defaultThrottle}})
 	tooLargeAfter := func(begin, end func(*testing.T, *cluster)) ordinaryEvent {
