@@ -57,7 +57,7 @@ release() {
 
 # stage FOLDER builds the static programs of a source tree, laid out like the output of the Dockerfile's build stage.
 stage() {
-	mkdir -p "$1/bin/stage/out/spool"
+	mkdir -p "$1"/bin/stage/out/{spool,downloads}
 	CGO_ENABLED=0 go -C "$1" build -trimpath -ldflags='-s -w' -o bin/stage/out/bin/ ./cmd/...
 }
 
