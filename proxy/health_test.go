@@ -58,7 +58,7 @@ func TestHealthNamesWhatIsMissing(t *testing.T) {
 	w.broker.unready.Store(true)
 	testkit.Eventually(t, testkit.Patience, "unready brokers", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedReady) })
 	if err := ask("brokers"); err != nil {
-		t.Errorf("a database that is away makes the gateway unready: %v", err)
+		t.Errorf("an unavailable database makes the gateway unready: %v", err)
 	}
 	w.broker.unready.Store(false)
 	testkit.Eventually(t, testkit.Patience, "ready brokers", func() bool { return w.gateway.pools.All()[0].Available(upstream.NeedReady) })

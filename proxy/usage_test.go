@@ -108,7 +108,7 @@ func TestPollingClusterIsMeasuredOnlyAfterAChange(t *testing.T) {
 	}
 }
 
-// What a cluster retains is asked for before its first push is judged, and followed from then on.
+// A cluster's storage is measured before its first push is checked, and regularly from then on.
 func TestStorageUsageIsMeasuredPeriodically(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
