@@ -57,7 +57,7 @@ func TestConflationMustBeEchoed(t *testing.T) {
 	t.Parallel()
 	c, _ := start(t, script(t, golden(t, "pop_conflated"), golden(t, "pop_conflated_empty"), golden(t, "pop_leased"), answer{status: 204}))
 	for i, want := range []error{nil, nil, ErrNoConflation, ErrNoConflation} {
-		if _, err := c.Pop(t.Context(), "q", PopOptions{Group: "g", Conflation: true}); !errors.Is(err, want) {
+		if _, err := c.Pop(t.Context(), "q", PopOptions{Group: "g", SubscriptionMode: FromAll, Conflation: true}); !errors.Is(err, want) {
 			t.Errorf("answer %d: %v, want %v", i, err, want)
 		}
 	}
@@ -275,7 +275,7 @@ func TestAdminRequests(t *testing.T) {
 		},
 		"configure": {
 			func(c *Client) (any, error) {
-				o, err := c.Configure(ctx, "q", QueueOptions{LeaseTime: new(30 * time.Second), RetryLimit: new(0), DeadLetterQueue: new(false), MinPopWaitTime: new(5 * time.Millisecond), Task: new("")}, "merge")
+				o, err := c.Configure(ctx, "q", QueueOptions{LeaseTime: new(30 * time.Second), RetryLimit: new(0), DeadLetterQueue: new(false), MinPopWaitTime: new(5 * time.Millisecond), Task: new("")})
 				return []any{o.LeaseTime, o.TTL, o.DLQAfterMaxRetries}, err
 			},
 			"POST /api/v1/configure", `{"queue":"q","options":{"deadLetterQueue":false,"dlqAfterMaxRetries":false,"leaseTime":30,"minPopWaitTime":5,"retryLimit":0,"task":""},"mode":"merge"}`,
@@ -311,11 +311,11 @@ func TestAdminRequests(t *testing.T) {
 			"DELETE /api/v1/consumer-groups/g/queues/q", "", `{"deletedPartitions":1}`, int64(1),
 		},
 		"seek to the end": {
-			func(c *Client) (any, error) { return nil, c.Seek(ctx, "", "q", "", Position{}) },
+			func(c *Client) (any, error) { return nil, c.Seek(ctx, "", "q", "", Position{End: true}) },
 			"POST /api/v1/consumer-groups/__QUEUE_MODE__/queues/q/seek", `{"toEnd":true}`, `{}`, nil,
 		},
 		"seek a partition to a time": {
-			func(c *Client) (any, error) { return nil, c.Seek(ctx, "g", "q", "p", Position{at}) },
+			func(c *Client) (any, error) { return nil, c.Seek(ctx, "g", "q", "p", Position{Time: at}) },
 			"POST /api/v1/consumer-groups/g/queues/q/partitions/p/seek", `{"timestamp":"2026-09-01T09:00:00Z"}`, `{}`, nil,
 		},
 	}

@@ -174,7 +174,7 @@ func TestConsumeSettles(t *testing.T) {
 				var told complaints
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				o := ConsumeOptions{PopOptions: PopOptions{Group: "billing", Partitions: 2}, OnError: told.add}
+				o := ConsumeOptions{PopOptions: PopOptions{Group: "billing", SubscriptionMode: FromAll, Partitions: 2}, OnError: told.add}
 				var err error
 				if tt.whole != nil {
 					err = c.ConsumeBatch(ctx, "orders", tt.whole, o)
@@ -190,7 +190,7 @@ func TestConsumeSettles(t *testing.T) {
 				if d := cmp.Diff(tt.errors, told.texts()); d != "" {
 					t.Error(d)
 				}
-				if want := "GET /api/v1/pop/queue/orders?partitions=2&wait=true&timeout=30000&leaseSeconds=30&consumerGroup=billing"; s.lines()[0] != want {
+				if want := "GET /api/v1/pop/queue/orders?partitions=2&wait=true&timeout=30000&leaseSeconds=30&consumerGroup=billing&subscriptionMode=all"; s.lines()[0] != want {
 					t.Errorf("popped by %s, want %s", s.lines()[0], want)
 				}
 			})

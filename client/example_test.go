@@ -256,7 +256,7 @@ func ExampleClient_Configure() {
 	effective, err := c.Configure(context.Background(), "orders", client.QueueOptions{
 		LeaseTime:  new(30 * time.Second),
 		RetryLimit: new(5),
-	}, wire.ConfigureMerge)
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

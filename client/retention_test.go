@@ -3,31 +3,50 @@ package client
 import (
 	"testing"
 	"time"
-
-	"github.com/queengate/queengate/wire"
 )
 
-func TestRetainCompleted(t *testing.T) {
+func TestAPeriodTakesEffectAlone(t *testing.T) {
 	t.Parallel()
 	minute := new(time.Minute)
-	for i, o := range []QueueOptions{
-		{RetainCompleted: new(time.Duration)},
-		{RetainCompleted: minute, CompletedRetention: minute},
-		{RetainCompleted: minute, RetentionEnabled: new(false)},
+	stored := func(options string) answer { return answer{status: 200, body: `{"options":{` + options + `}}`} }
+	for name, tt := range map[string]struct {
+		stored  answer
+		options QueueOptions
+		want    string
+	}{
+		"a new queue": {
+			answer{status: 404, body: `{"error":"Queue not found","code":"not_found"}`},
+			QueueOptions{Retention: minute},
+			`{"retentionEnabled":true,"retentionSeconds":60}`,
+		},
+		"an inactive retention": {
+			stored(`"retentionSeconds":5`),
+			QueueOptions{CompletedRetention: minute},
+			`{"completedRetentionSeconds":60,"retentionEnabled":true,"retentionSeconds":0}`,
+		},
+		"an inactive completed retention": {
+			stored(`"completedRetentionSeconds":5`),
+			QueueOptions{Retention: minute},
+			`{"completedRetentionSeconds":0,"retentionEnabled":true,"retentionSeconds":60}`,
+		},
+		"an active retention": {
+			stored(`"retentionEnabled":true,"retentionSeconds":5`),
+			QueueOptions{CompletedRetention: minute},
+			`{"completedRetentionSeconds":60,"retentionEnabled":true}`,
+		},
 	} {
-		c, _ := start(t, script(t))
-		if _, err := c.Configure(t.Context(), "q", o, wire.ConfigureMerge); err == nil {
-			t.Errorf("the invalid options %d were accepted", i)
+		c, s := start(t, script(t, tt.stored, answer{status: 200, body: `{"configured":true}`}))
+		_, err := c.Configure(t.Context(), "q", tt.options)
+		if got := s.seen()[1].body; err != nil || got != `{"queue":"q","options":`+tt.want+`,"mode":"merge"}` {
+			t.Errorf("%s: sent %s, want the options %s; error: %v", name, got, tt.want, err)
 		}
 	}
-	for want, o := range map[string]QueueOptions{
-		`{"completedRetentionSeconds":60,"retentionEnabled":true}`: {RetainCompleted: minute},
-		`{"completedRetentionSeconds":60}`:                         {CompletedRetention: minute},
-	} {
-		c, s := start(t, script(t, answer{status: 200, body: `{"configured":true}`}))
-		_, err := c.Configure(t.Context(), "q", o, wire.ConfigureMerge)
-		if got := s.seen()[0].body; err != nil || got != `{"queue":"q","options":`+want+`,"mode":"merge"}` {
-			t.Errorf("sent %s, want the options %s; error: %v", got, want, err)
-		}
+}
+
+func TestNoRetentionIsSetIfTheStoredOneCannotBeRead(t *testing.T) {
+	t.Parallel()
+	c, s := start(t, script(t, answer{status: 403, body: `{"error":"no","code":"forbidden"}`}))
+	if _, err := c.Configure(t.Context(), "q", QueueOptions{Retention: new(time.Hour)}); err == nil || len(s.seen()) != 1 {
+		t.Errorf("got %v after %d requests, want the error of the first", err, len(s.seen()))
 	}
 }

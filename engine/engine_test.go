@@ -103,7 +103,7 @@ func TestEngineDelaysRetriesAndReportsCodes(t *testing.T) {
 	ctx, c := t.Context(), start(t, engine.Config{DSN: dsn, SkipMigrations: true}).Client()
 	const delay = 200 * time.Millisecond
 	options := client.QueueOptions{RetryBackoff: new(time.Hour), RetryBackoffMax: new(2 * time.Hour), MaxDeliveries: new(5)}
-	if o := must(c.Configure(ctx, "q", options, wire.ConfigureMerge)); o.RetryBackoffMs != 3_600_000 || o.RetryBackoffMaxMs != 7_200_000 || o.MaxDeliveries != 5 {
+	if o := must(c.Configure(ctx, "q", options)); o.RetryBackoffMs != 3_600_000 || o.RetryBackoffMaxMs != 7_200_000 || o.MaxDeliveries != 5 {
 		t.Errorf("options %+v", o)
 	}
 	must(c.Push(ctx, client.Item{Queue: "q", Payload: 1}))

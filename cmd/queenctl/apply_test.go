@@ -194,7 +194,7 @@ func TestApplyFindsBlockedOptionsFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sdk.Close()
-	_, popErr := sdk.Pop(t.Context(), "prices", client.PopOptions{Group: "ticker", Conflation: true})
+	_, popErr := sdk.Pop(t.Context(), "prices", client.PopOptions{Group: "ticker", SubscriptionMode: client.FromNew, Conflation: true})
 	_, streamErr := sdk.RegisterStream(t.Context(), wire.StreamRegistration{Name: "totals", SourceQueue: "sales", ConfigHash: "1"})
 	if err := errors.Join(popErr, streamErr); err != nil {
 		t.Fatal(err)

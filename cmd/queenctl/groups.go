@@ -77,6 +77,7 @@ func (a *app) seekCommand() *cobra.Command {
 			if err := a.confirm(fmt.Sprintf("move group %s on %s to %s and end its leases", name, queue, to), name); err != nil {
 				return err
 			}
+			position.End = to.text == "end"
 			if err := c.Seek(ctx, name, queue, partition, position); err != nil {
 				return err
 			}

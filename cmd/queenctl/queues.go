@@ -96,7 +96,7 @@ func (a *app) configureCommand() *cobra.Command {
 	var o client.QueueOptions
 	cmd := command(a.data, "configure QUEUE", "Create a queue or change the given options",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			effective, err := c.Configure(ctx, args[0], withImpliedRetention(o), wire.ConfigureMerge)
+			effective, err := c.Configure(ctx, args[0], o)
 			if err != nil {
 				return err
 			}

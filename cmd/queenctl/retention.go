@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -15,24 +13,13 @@ func retentionFlags(f *pflag.FlagSet, o *client.QueueOptions) {
 	f.Var(ifGiven(&o.Retention, parseSeconds), "retention", "delete messages after this `duration`")
 	f.Var(ifGiven(&o.CompletedRetention, parseSeconds), "completed-retention", "delete messages that every group has read after this `duration`")
 	f.Var(ifGiven(&o.MaxWaitTime, parseSeconds), "max-wait", "delete unread messages after this `duration`")
-	f.VarPF(ifGiven(&o.RetentionEnabled, strconv.ParseBool), "retention-enabled", "", "apply the retention periods; implied by setting one (`bool`)").NoOptDefVal = "true"
-}
-
-// withImpliedRetention enables retention when a period is given, since the server would otherwise ignore it.
-func withImpliedRetention(o client.QueueOptions) client.QueueOptions {
-	for _, period := range []*time.Duration{o.Retention, o.CompletedRetention} {
-		if period != nil && *period > 0 && o.RetentionEnabled == nil {
-			o.RetentionEnabled = new(true)
-		}
-	}
-	return o
 }
 
 func (a *app) previewRetentionCommand() *cobra.Command {
 	var o client.QueueOptions
 	cmd := command(a.data, "preview-retention QUEUE", "Count the messages that other retention options would delete",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			p, err := c.PreviewRetention(ctx, args[0], withImpliedRetention(o))
+			p, err := c.PreviewRetention(ctx, args[0], o)
 			if err != nil {
 				return err
 			}

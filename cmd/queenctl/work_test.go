@@ -65,7 +65,7 @@ func TestWorkChoosesGroupStartAndPartition(t *testing.T) {
 	}
 	work("all", "--start", "all", "--partition", "Default")
 	work("hour", "--start", "1h", "--partition", "Default")
-	work("new", "--json").awaitOutput(`"msg":"--start is not set`)
+	work("new", "--start", "new")
 	w.eventually("new jobs", "groups", "list", "jobs")
 	w.push("fresh")
 	for group, want := range map[string]string{"all": "old\nfresh\n", "hour": "old\nfresh\n", "new": "fresh\n"} {

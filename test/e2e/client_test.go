@@ -33,7 +33,7 @@ func TestClientAgainstTheSystem(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
-	options, err := c.Configure(ctx, "orders", client.QueueOptions{LeaseTime: new(20 * time.Second), RetryLimit: new(0)}, wire.ConfigureMerge)
+	options, err := c.Configure(ctx, "orders", client.QueueOptions{LeaseTime: new(20 * time.Second), RetryLimit: new(0)})
 	if err != nil || options.LeaseTime != 20 || options.RetryLimit != 0 || options.DedupWindowSeconds != 3600 {
 		t.Fatalf("configure: %+v, %v", options, err)
 	}
@@ -98,7 +98,7 @@ func TestClientAgainstTheSystem(t *testing.T) {
 	if r, err := c.ReplayDeadLetter(ctx, letters[0].ID, nil); err != nil || r.Offset != n {
 		t.Fatalf("replayed as %+v, %v", r, err)
 	}
-	messages, err := c.Pop(ctx, "orders", client.PopOptions{Group: "billing", Wait: 10 * time.Second})
+	messages, err := c.Pop(ctx, "orders", client.PopOptions{Group: "billing", SubscriptionMode: client.FromAll, Wait: 10 * time.Second})
 	if err != nil || len(messages) != 1 || string(messages[0].Data) != "3" {
 		t.Fatalf("popped %v, %v", messages, err)
 	}

@@ -58,7 +58,7 @@ func TestPacedWorkersAreNotRefusedByNginx(t *testing.T) {
 	for limit, paced := range map[string]bool{"1/100ms": true, "10/s": false} {
 		call, c := startLimitedAPI(t), shared(t).asOperator(t).newCluster(t, `{}`)
 		sdk := c.sdk(t, c.full)
-		_, err := sdk.Configure(t.Context(), "calls", client.QueueOptions{Unordered: new(true), RateLimit: &limit}, "merge")
+		_, err := sdk.Configure(t.Context(), "calls", client.QueueOptions{Unordered: new(true), RateLimit: &limit})
 		noError(t, err)
 		c.push(t, items("calls", "p", "call", jobs))
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit/stack"
-	"github.com/queengate/queengate/wire"
 )
 
 // slowCommits adds a delay to each commit that pushes or changes a lease. Like a slow disk, it keeps the transaction's locks meanwhile.
@@ -50,7 +49,7 @@ func runJobsOnASlowDisk(t *testing.T, delay time.Duration, partitions int, withN
 	c.exec(t, `SELECT queengate.assign_plan($1::uuid, 'pro'), queengate.set_limit_override($1::uuid, NULL)`, c.id)
 	c.settle(t)
 	sdk := c.sdk(t, c.full)
-	_, err := sdk.Configure(t.Context(), "jobs", client.QueueOptions{Unordered: new(true), MaxDeliveries: new(2)}, wire.ConfigureMerge)
+	_, err := sdk.Configure(t.Context(), "jobs", client.QueueOptions{Unordered: new(true), MaxDeliveries: new(2)})
 	noError(t, err)
 	for p := range partitions {
 		c.push(t, items("jobs", fmt.Sprint(p), "job", jobs/partitions))

@@ -13,7 +13,6 @@ import (
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/stack"
-	"github.com/queengate/queengate/wire"
 )
 
 // workQueue is a queue of a fleet whose jobs can all run at once.
@@ -31,7 +30,7 @@ func forWorkQueues(t *testing.T, fleet *stack.Stack, test func(*testing.T, *work
 		t.Run(kind, func(t *testing.T) {
 			q := &workQueue{t: t, fleet: fleet, name: fmt.Sprint(kind, clusterSerial.Add(1)), unordered: kind == "unordered"}
 			q.sdk = q.connect(0)
-			if _, err := q.sdk.Configure(t.Context(), q.name, client.QueueOptions{Unordered: &q.unordered}, wire.ConfigureMerge); err != nil {
+			if _, err := q.sdk.Configure(t.Context(), q.name, client.QueueOptions{Unordered: &q.unordered}); err != nil {
 				t.Fatal(err)
 			}
 			test(t, q)

@@ -107,7 +107,7 @@ func (s *session) run(ctx context.Context) (any, error) {
 		r, err := s.transaction(s.Steps).AckAndCommit(ctx)
 		return object{"alreadyDone": r.AlreadyDone, "skipped": r.Skipped}, err
 	case "configure":
-		o, err := c.Configure(ctx, s.Queue, s.Options, wire.ConfigureMerge)
+		o, err := c.Configure(ctx, s.Queue, s.Options)
 		return object{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries, "rateLimit": o.RateLimit}, err
 	case "schedule":
 		_, err := c.Schedule(ctx, s.timer())

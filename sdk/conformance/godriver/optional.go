@@ -19,7 +19,7 @@ func (s *session) runOptional(ctx context.Context) (_ any, err error) {
 	case "deleteGroup":
 		_, err = c.DeleteGroup(ctx, s.Group, s.Queue)
 	case "seek":
-		err = c.Seek(ctx, s.Group, s.Queue, s.Partition, client.Position{Time: s.Item.At})
+		err = c.Seek(ctx, s.Group, s.Queue, s.Partition, client.Position{Time: s.Item.At, End: s.Item.At.IsZero()})
 	case "deadLetterPopped":
 		m, stored := s.lastPopped(), new(client.StoredMessage)
 		stored.PartitionID, stored.TransactionID, stored.Offset = m.PartitionID, m.TransactionID, m.Offset

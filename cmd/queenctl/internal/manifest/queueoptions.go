@@ -42,7 +42,7 @@ var queueOptions = []queueOption{
 	{"minPopWaitTime", "MinPopWaitTime", time.Millisecond},
 	{"dedupWindowSeconds", "DedupWindow", time.Second},
 	{"encryptionEnabled", "EncryptionEnabled", 0},
-	{"retentionEnabled", "RetentionEnabled", 0},
+	{"retentionEnabled", "", 0},
 	{"retentionSeconds", "Retention", time.Second},
 	{"completedRetentionSeconds", "CompletedRetention", time.Second},
 	{"maxWaitTimeSeconds", "MaxWaitTime", time.Second},
@@ -167,9 +167,12 @@ func impliesRetention(v values) bool {
 func keepsDeadLetters(o wire.QueueOptions) bool { return o.DeadLetterQueue || o.DLQAfterMaxRetries }
 
 func sdkOptions(v values) (options client.QueueOptions) {
+	if v["retentionEnabled"] == false {
+		v = v.with(values{"retentionSeconds": duration{}, "completedRetentionSeconds": duration{}})
+	}
 	for _, o := range queueOptions {
 		value, given := v[o.name]
-		if !given {
+		if !given || o.sdkField == "" {
 			continue
 		}
 		if d, ok := value.(duration); ok {

@@ -68,7 +68,7 @@ func (d *differ) diffQueue(ctx context.Context, api *client.Client, c *clusterSp
 		assessQueue(ctx, api, change, before, after)
 	}
 	d.add(change, func(ctx context.Context) error {
-		_, err := api.Configure(ctx, e.name, sdkOptions(changed), wire.ConfigureMerge)
+		_, err := api.Configure(ctx, e.name, sdkOptions(changed))
 		return err
 	})
 	return nil

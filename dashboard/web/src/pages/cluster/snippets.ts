@@ -141,7 +141,7 @@ const go = {
   push: goProgram(
     'push',
     ['time'],
-    `	if _, err := c.Configure(ctx, "orders", client.QueueOptions{RetainCompleted: new(time.Hour)}, "merge"); err != nil {
+    `	if _, err := c.Configure(ctx, "orders", client.QueueOptions{CompletedRetention: new(time.Hour)}); err != nil {
 		log.Fatal(err)
 	}
 	if _, err := c.Push(ctx, client.Item{Queue: "orders", Payload: map[string]string{"hello": "world"}}); err != nil {
