@@ -24,7 +24,7 @@ The payload is the command's standard input or the request's body. The variables
 _ATTEMPT, _FAILURES, _LAST_ATTEMPT and _HEADERS, or the headers X-Queen-Job-Id and so on, describe the job.
 
   The job                       Exit status   Response
-  is completed                  0             the status of --expect, or else any 2xx
+  is completed                  0             204, or the status of --expect
   becomes a dead letter         65            422
   runs later, using no retry    75            429 or 503 with Retry-After
   fails, and is retried         any other     any other
@@ -49,10 +49,10 @@ func (a *app) workCommand() *cobra.Command {
 		func(ctx context.Context, c *client.Client, args []string) error { return a.work(ctx, c, w, args) }, a.queueNames())
 	cmd.Long, cmd.Args = workHelp, w.check
 	cmd.Example = `  queenctl work thumbnails --concurrency 4 -- ./resize.sh
-  queenctl work mail --concurrency 16 --post http://127.0.0.1:3000/jobs --expect 204`
+  queenctl work mail --concurrency 16 --post http://127.0.0.1:3000/jobs`
 	f := cmd.Flags()
 	f.StringVar(&w.post, "post", "", "post each job to this `URL` instead of running a command")
-	f.Var(parsed(&w.expect, parseSuccessStatus), "expect", "the only `status` that completes a posted job, such as 204 (default: any 2xx)")
+	f.Var(parsed(&w.expect, parseSuccessStatus), "expect", "the only `status` that completes a posted job (default 204)")
 	f.StringArrayVar(&w.headers, "header", nil, "add a `header` such as 'Name: value' to each POST, or those in @FILE; repeatable")
 	f.Var(parsed(&w.Concurrency, parsePositive), "concurrency", "`number` of jobs that run at once (default 1)")
 	f.StringVar(&w.Group, "group", "", "`name` of the consumer group (default: the default group)")

@@ -43,7 +43,10 @@ func (l *requestLog) add(r *http.Request) string {
 	return id
 }
 
-func (l *requestLog) handle(_ http.ResponseWriter, r *http.Request) { l.add(r) }
+func (l *requestLog) handle(rw http.ResponseWriter, r *http.Request) {
+	l.add(r)
+	rw.WriteHeader(http.StatusNoContent)
+}
 
 func (l *requestLog) String() string {
 	l.mu.Lock()
@@ -64,7 +67,8 @@ func TestWorkEndpointGetsItsJob(t *testing.T) {
 	w.pushAwkwardJobs()
 	w.write("headers", "Authorization: Bearer s3cret==\r\n\r\nHost: app.test\r\n")
 	var seen requestLog
-	p := w.workEndpoint(func(_ http.ResponseWriter, r *http.Request) {
+	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		rw.WriteHeader(http.StatusNoContent)
 		for _, name := range []string{"Id", "Queue", "Partition", "Attempt", "Failures", "Last-Attempt", "Headers"} {
 			raw := r.Header.Get("X-Queen-Job-" + name)
 			value, err := url.PathUnescape(raw)
@@ -113,11 +117,11 @@ func TestWorkEndpointResults(t *testing.T) {
 		for i := 0; kind == "flood" && i < 1000; i++ {
 			_, _ = rw.Write(make([]byte, 100_000))
 		}
-	}, "--concurrency", "2")
+	}, "--concurrency", "2", "--expect", "200")
 	defer p.watchMemory()()
-	w.push("204", "422", "500", "307", "429", "503", "429-seconds", "503-date", "503-nonsense", "500-seconds", "200-cut", "422-flood")
+	w.push("200", "422", "500", "307", "429", "503", "429-seconds", "503-date", "503-nonsense", "500-seconds", "200-cut", "422-flood")
 
-	runs := map[string]int{"204": 1, "422": 1, "422-flood": 1, "429-seconds": 1, "503-date": 1, "200-cut": 2, "307": 2}
+	runs := map[string]int{"200": 1, "422": 1, "422-flood": 1, "429-seconds": 1, "503-date": 1, "200-cut": 2, "307": 2}
 	for _, id := range []string{"500", "429", "503", "503-nonsense", "500-seconds"} {
 		w.awaitDead(id, "HTTP "+id[:3]+": the cause")
 		runs[id] = 2
@@ -150,8 +154,8 @@ func TestWorkWaitsForAnEndpointThatStartsOrIsDeployed(t *testing.T) {
 
 	var seen requestLog
 	finishLong := make(chan struct{})
-	_, old := w.serve(addr, func(_ http.ResponseWriter, r *http.Request) {
-		seen.add(r)
+	_, old := w.serve(addr, func(rw http.ResponseWriter, r *http.Request) {
+		seen.handle(rw, r)
 		select {
 		case <-finishLong:
 		case <-r.Context().Done():
@@ -167,7 +171,8 @@ func TestWorkWaitsForAnEndpointThatStartsOrIsDeployed(t *testing.T) {
 	}
 
 	var running, finished atomic.Int64
-	w.serve(addr, func(http.ResponseWriter, *http.Request) {
+	w.serve(addr, func(rw http.ResponseWriter, _ *http.Request) {
+		rw.WriteHeader(http.StatusNoContent)
 		if running.Add(1) > 1 {
 			t.Error("more than two jobs run at once")
 		}
@@ -226,8 +231,8 @@ func TestWorkFailsNoJobOnAClosedIdleConnection(t *testing.T) {
 	w := newWorkTest(t, "--unordered", "--retry-limit", "0")
 	var seen requestLog
 	var used sync.Map
-	w.workEndpoint(func(_ http.ResponseWriter, r *http.Request) {
-		seen.add(r)
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		seen.handle(rw, r)
 		if _, again := used.LoadOrStore(r.RemoteAddr, true); again {
 			panic(http.ErrAbortHandler)
 		}
@@ -251,7 +256,9 @@ func TestWorkFailsNoJobOfAReleasedBatchOnAReset(t *testing.T) {
 			conn, _, _ := http.NewResponseController(rw).Hijack()
 			_ = conn.(*net.TCPConn).SetLinger(0)
 			conn.Close()
+			return
 		}
+		rw.WriteHeader(http.StatusNoContent)
 	})
 	w.awaitFinished(0)
 	seen.check(t, "a#1 a#2 b#2 b#3 ")
@@ -267,7 +274,9 @@ func TestWorkRunsOtherJobsBesidePostponedOnes(t *testing.T) {
 		if seen.add(r) != "healthy" {
 			rw.Header().Set("Retry-After", "1")
 			rw.WriteHeader(http.StatusTooManyRequests)
+			return
 		}
+		rw.WriteHeader(http.StatusNoContent)
 	})
 	w.await("the healthy job", func() bool { return strings.Contains(seen.String(), "healthy") })
 }
@@ -283,40 +292,61 @@ func TestWorkReportsFailuresAndTheLastAttempt(t *testing.T) {
 		seen.printf("%s %s, ", r.Header.Get("X-Queen-Job-Failures"), r.Header.Get("X-Queen-Job-Last-Attempt"))
 		if id == "a" {
 			rw.WriteHeader(http.StatusInternalServerError)
+			return
 		}
+		rw.WriteHeader(http.StatusNoContent)
 	})
 	w.awaitFinished(1)
 	seen.check(t, "a#1 0 false, a#2 1 true, b#3 0 false, ")
 }
 
+// respondWithID responds to a job with the status that is its id.
+func respondWithID(rw http.ResponseWriter, r *http.Request) {
+	status, _ := strconv.Atoi(r.Header.Get("X-Queen-Job-Id"))
+	rw.WriteHeader(status)
+	fmt.Fprint(rw, "Welcome")
+}
+
+// The endpoint is a catch-all page, or a handler that reports success with 200. The queue would drop a job that fails.
+func TestWorkStopsAtAnEndpointThatRespondsWith200(t *testing.T) {
+	t.Parallel()
+	for name, flags := range map[string][]string{"ordered": nil, "unordered": {"--unordered"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorkTest(t, append(flags, "--retry-limit", "0", "--dlq=false")...)
+			w.push("a", "b", "c")
+			var seen requestLog
+			p := w.workEndpoint(func(_ http.ResponseWriter, r *http.Request) { seen.add(r) })
+			p.awaitExit(exitFailure)
+			p.checkOutput("responded with 200, but since 0.11.0, only 204 completes a job", 1)
+			seen.check(t, "a#1 ")
+			w.checkReleased("a")
+			if counts := w.jobs("waiting").Counts; counts.Waiting+counts.Retrying != 3 {
+				t.Errorf("want all jobs in the queue, got %+v", counts)
+			}
+		})
+	}
+}
+
+// Once the status is settled, another 2xx fails only its job.
 func TestWorkTellsAWebPageFromItsHandler(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		flags          []string
-		ids            []string // each is a status and a content type
-		dead, warnings int
+		flags, ids []string
+		dead, want string
 	}{
-		"expect 204":    {[]string{"--expect", "204"}, []string{"200-html", "202-plain", "204-html"}, 2, 0},
-		"expect 200":    {[]string{"--expect", "200"}, []string{"200-html"}, 0, 0},
-		"pages":         {nil, []string{"200-html", "200-HTML"}, 0, 1},
-		"other success": {nil, []string{"200-plain", "204-html"}, 0, 0},
+		"after a 204": {nil, []string{"204", "200"}, "200", "HTTP 200 instead of the expected 204: Welcome"},
+		"expect 204":  {[]string{"--expect", "204"}, []string{"202", "204"}, "202", "HTTP 202 instead of the expected 204"},
+		"expect 200":  {[]string{"--expect", "200"}, []string{"204", "200"}, "204", "HTTP 204 instead of the expected 200"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorkTest(t, "--retry-limit", "0")
 			w.push(c.ids...)
-			p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
-				code, kind, _ := strings.Cut(r.Header.Get("X-Queen-Job-Id"), "-")
-				status, _ := strconv.Atoi(code)
-				rw.Header().Set("Content-Type", "text/"+kind+"; charset=UTF-8")
-				rw.WriteHeader(status)
-				fmt.Fprint(rw, "Welcome")
-			}, c.flags...)
-			w.awaitFinished(int64(c.dead))
-			if c.dead > 0 {
-				w.awaitDead("200-html", "HTTP 200 instead of the expected 204: Welcome")
-			}
-			p.checkOutput("pass --expect 204", c.warnings)
+			p := w.workEndpoint(respondWithID, c.flags...)
+			w.awaitFinished(1)
+			w.awaitDead(c.dead, c.want)
+			p.checkOutput("stopping", 0)
 		})
 	}
 }

@@ -34,8 +34,8 @@ func TestWorkHasNoHiddenHTTPTimeout(t *testing.T) {
 	var seen requestLog
 	const length = 65 * time.Second
 	w.push("a")
-	w.workEndpoint(func(_ http.ResponseWriter, r *http.Request) {
-		seen.add(r)
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		seen.handle(rw, r)
 		time.Sleep(length)
 	}, "--concurrency", "2")
 	time.Sleep(length)

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"strconv"
@@ -83,6 +82,7 @@ func TestWorkPausesWhileAProxyReportsAnOutage(t *testing.T) {
 					heads.Add(1)
 					rw.WriteHeader(c.head)
 				default:
+					rw.Header().Set("Keep-Alive", "timeout=5") // as a proxy that runs on Node sends
 					rw.WriteHeader(c.post)
 				}
 			}, "--concurrency", "4")
@@ -149,7 +149,7 @@ func TestWorkKeepsWorkingIfEveryHeadGets503(t *testing.T) {
 			w := newWorkTest(t, append(flags, "--retry-limit", "1")...)
 			w.push("502", "503")
 			app := proxiedApp{headStatus: http.StatusServiceUnavailable}
-			p := w.workEndpoint(app.handle, "--expect", "204")
+			p := w.workEndpoint(app.handle)
 			p.awaitOutput(pausing)
 			w.pushItem(client.Item{Partition: "other", TransactionID: "healthy"})
 			w.awaitFinished(2)
@@ -170,35 +170,57 @@ func TestWorkReachesAHealthyJobBehindManyThatGet503(t *testing.T) {
 	p := w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-Queen-Job-Id") != "healthy" {
 			rw.WriteHeader(http.StatusServiceUnavailable)
+			return
 		}
+		rw.WriteHeader(http.StatusNoContent)
 	})
 	w.awaitFinished(bad)
 	p.checkOutput("respond to HEAD with 405", 1)
 }
 
-func TestWorkSendsNoHeadAfterTheHandlersOwnError(t *testing.T) {
+// The handler fails every HEAD. A bad job must not hold up other partitions, and the worker must still recognize an outage afterwards.
+func TestWorkTellsABadJobFromAnOutageWithoutHead(t *testing.T) {
 	t.Parallel()
-	for name, header := range map[string]http.Header{
-		"postponed": {"Retry-After": {"0"}},
-		"from Node": {"Keep-Alive": {"timeout=5"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newWorkTest(t, "--retry-limit", "1")
-			w.push("a")
-			var requests atomic.Int64
-			w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
-				if r.Method != http.MethodPost {
-					t.Errorf("got a %s", r.Method)
-				}
-				if requests.Add(1) == 1 {
-					maps.Copy(rw.Header(), header)
-					rw.WriteHeader(http.StatusServiceUnavailable)
-				}
-			})
-			w.awaitFinished(0)
-		})
+	w := newWorkTest(t, "--retry-limit", "0")
+	app := proxiedApp{headStatus: http.StatusServiceUnavailable}
+	p := w.workEndpoint(app.handle)
+	w.push("503")
+	p.awaitOutput(trying)
+	w.pushItem(client.Item{Partition: "other", TransactionID: "healthy"})
+	w.awaitFinished(1)
+
+	w.push("502")
+	w.await("the second bad job", func() bool { return strings.Contains(app.ran(), "502") })
+	w.pushItem(client.Item{Partition: "other", TransactionID: "next"})
+	w.awaitFinished(2)
+	p.checkOutput(pausing, 1)
+
+	app.down.Store(http.StatusServiceUnavailable)
+	for i := range 12 {
+		w.pushItem(client.Item{Partition: fmt.Sprint("p", i), TransactionID: "waits"})
 	}
+	w.await("the pause", func() bool { return strings.Count(w.read(p.output), pausing) == 2 })
+	app.down.Store(0)
+	w.awaitFinished(2)
+}
+
+func TestWorkSendsNoHeadAfterAPostponement(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--retry-limit", "0")
+	w.push("a")
+	var requests atomic.Int64
+	w.workEndpoint(func(rw http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost {
+			t.Errorf("got a %s", r.Method)
+		}
+		if requests.Add(1) > 1 {
+			rw.WriteHeader(http.StatusNoContent)
+			return
+		}
+		rw.Header().Set("Retry-After", "0")
+		rw.WriteHeader(http.StatusServiceUnavailable)
+	})
+	w.awaitFinished(0)
 }
 
 // The slow job occupies the application, so the HEAD requests fail too.
@@ -207,7 +229,7 @@ func TestWorkReleasesAJobOnlyOnceAfterAProxysTimeout(t *testing.T) {
 	w := newWorkTest(t, "--retry-limit", "1")
 	w.push("504")
 	app := proxiedApp{headStatus: http.StatusGatewayTimeout}
-	w.workEndpoint(app.handle, "--expect", "204")
+	w.workEndpoint(app.handle)
 	w.awaitFinished(1)
 	app.checkRan(t, "504 504 504")
 }

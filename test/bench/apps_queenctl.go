@@ -29,7 +29,11 @@ func (w *world) withQueenctl(ctx context.Context, command []string, in appInput,
 	}
 	defer ln.Close()
 	posts := new(atomic.Int64)
-	go func() { _ = fasthttp.Serve(ln, func(*fasthttp.RequestCtx) { posts.Add(1) }) }() // until ln is closed
+	complete := func(request *fasthttp.RequestCtx) {
+		posts.Add(1)
+		request.SetStatusCode(fasthttp.StatusNoContent)
+	}
+	go func() { _ = fasthttp.Serve(ln, complete) }() // until ln is closed
 	cmd := exec.CommandContext(ctx, command[0], "work", in.Queue, "--concurrency", strconv.Itoa(in.Concurrency), "--post", "http://"+ln.Addr().String())
 	cmd.Env = append(os.Environ(), "QUEENCTL_URL="+in.Address, "QUEENCTL_KEY="+in.Key, "QUEENCTL_CA_FILE="+w.up.Credentials.CAFile)
 	worker, err := startChild(cmd, "")

@@ -44,7 +44,7 @@ type Dial func(ctx context.Context, network, address string) (net.Conn, error)
 type EndpointOptions struct {
 	URL    *url.URL
 	Header http.Header // added to each POST
-	Expect int         // the only status that completes a job; 0: any 2xx
+	Expect int         // the only status that completes a job; 0: 204
 	Dial   Dial
 	Log    *slog.Logger
 }
@@ -52,7 +52,7 @@ type EndpointOptions struct {
 type endpoint struct {
 	EndpointOptions
 	outage         outage
-	webPageWarning sync.Once
+	statusAgreed   atomic.Bool  // the user has named Expect, or the endpoint has responded with it
 	postponements  atomic.Int64 // since the last other response
 	busyWarning    sync.Once
 
@@ -73,6 +73,8 @@ type attempt struct {
 // NewEndpoint returns a Handler that posts each job to a URL.
 func NewEndpoint(o EndpointOptions) Handler {
 	e := &endpoint{EndpointOptions: o, unanswered: map[string]bool{}}
+	e.statusAgreed.Store(o.Expect != 0)
+	e.Expect = cmp.Or(o.Expect, http.StatusNoContent)
 	e.pooled = &http.Transport{
 		DialContext: e.connect, DialTLSContext: e.connect, DisableCompression: true, MaxResponseHeaderBytes: maxResponseHeaders,
 		MaxIdleConnsPerHost: 1024, IdleConnTimeout: 30 * time.Second,
@@ -115,6 +117,9 @@ func (e *endpoint) probe(ctx context.Context) error {
 }
 
 func (e *endpoint) await(ctx context.Context, cause error) error {
+	if errors.Is(cause, errWrongSuccess) {
+		return cause
+	}
 	if errors.Is(cause, errUnavailable) {
 		e.awaitApplication(ctx)
 		return context.Cause(ctx)
@@ -178,7 +183,7 @@ func (e *endpoint) run(ctx context.Context, m *client.Message, pause func(error)
 }
 
 func (e *endpoint) newAttempt(m *client.Message) attempt {
-	since, _ := e.outage.state()
+	since := e.outage.start()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	releasable := !e.unanswered[m.ID] && m.DeliveryAttempt <= maxReleasedAttempt
@@ -188,10 +193,14 @@ func (e *endpoint) newAttempt(m *client.Message) attempt {
 // handleResponse returns the job's result, or releases the job if the response did not come from its handler.
 func (e *endpoint) handleResponse(ctx context.Context, a attempt, resp *http.Response, pause func(error)) error {
 	result := e.result(resp)
+	if err := e.checkSuccessStatus(resp.StatusCode); err != nil {
+		pause(err)
+		return client.Snooze(laterDelay) // so that a restarted worker tries other jobs first
+	}
 	if result == nil && a.duringOutage {
 		e.completedDuringOutage(ctx)
 	}
-	if !e.suggestsOutage(resp) {
+	if !suggestsOutage(resp) {
 		return result
 	}
 	return cmp.Or(e.releaseIfOutage(ctx, a, resp.StatusCode, pause), result)

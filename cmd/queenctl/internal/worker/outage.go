@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"sync"
@@ -17,6 +18,7 @@ import (
 // same status for one job. To tell the two apart, the worker sends HEAD requests that carry no job.
 //
 // Some handlers respond to every HEAD with such a status. A pause is therefore interrupted by trials, in which a few jobs are posted.
+// If one is completed while HEAD still fails, the jobs that got an error have caused it themselves.
 
 const (
 	headTimeout = 10 * time.Second
@@ -31,10 +33,6 @@ const (
 	trialJobs      = 10
 	firstTrialJobs = 100
 	trialDelay     = 5 * time.Second
-
-	// maxUnprovenOutage keeps a job from blocking its partition for ever, if its handler rejects both that job and every HEAD.
-	// It does not apply with --expect.
-	maxUnprovenOutage = 5 * time.Minute
 )
 
 var errUnavailable = errors.New("the application is unavailable")
@@ -45,9 +43,12 @@ type outage struct {
 	since     time.Time // zero unless the application seems to be down
 	trialLeft int       // errors until the worker pauses again
 	hadTrial  bool
+	hadPause  bool
+	suspects  map[string]bool // the ids of the messages that have got an error in this outage
 
-	headWorks   bool // a HEAD has reached the application
-	headUseless bool // none has, although the application completes jobs
+	headWorks   bool            // a HEAD has reached the application
+	headUseless bool            // none has, although the application completes jobs
+	culprits    map[string]bool // the suspects of outages that only HEAD had confirmed
 }
 
 // unavailable reports whether proxies use a status for an application that they cannot reach. CDNs use 520 to 530.
@@ -59,11 +60,8 @@ func unavailable(status int) bool {
 func timedOut(status int) bool { return status == http.StatusGatewayTimeout || status == 524 }
 
 // suggestsOutage reports whether a job's response needs a check.
-func (e *endpoint) suggestsOutage(resp *http.Response) bool {
-	_, postponed := retryAfter(resp)
-	// Only Node's own server sends this pair. It exits if a handler throws, as one that expects only jobs may for a HEAD.
-	fromNode := resp.Header.Get("Keep-Alive") != "" && resp.Header.Get("Server") == ""
-	if postponed || fromNode && e.Expect == 0 {
+func suggestsOutage(resp *http.Response) bool {
+	if _, postponed := retryAfter(resp); postponed {
 		return false
 	}
 	// nginx responds to a POST for a static maintenance page with 405.
@@ -109,13 +107,13 @@ func (e *endpoint) check(ctx context.Context, n int) (failed int) {
 	return failed
 }
 
-// endOutage reports whether there was an outage to end.
-func (e *endpoint) endOutage() bool {
-	ended := e.outage.end()
-	if ended {
+// endOutage returns the suspects of the outage, or nil if there was none to end.
+func (e *endpoint) endOutage() map[string]bool {
+	suspects, hadPause := e.outage.end()
+	if hadPause {
 		e.Log.Info("the application is available again", "host", e.URL.Host)
 	}
-	return ended
+	return suspects
 }
 
 // headCount varies, because with a fixed count a round-robin proxy could send every job to the same broken server.
@@ -123,7 +121,7 @@ func headCount() int { return 2 + rand.N(2) }
 
 // releaseIfOutage checks a status that suggests an outage. It returns the release of the job, or nil if the status is its result.
 func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, pause func(error)) (release error) {
-	if _, headUseless := e.outage.state(); headUseless {
+	if e.outage.isCulprit(a.ID) {
 		return nil
 	}
 	// A job that is too slow keeps running in the application, and can make the HEAD requests fail itself.
@@ -147,8 +145,8 @@ func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, p
 		return nil
 	}
 
-	began, inTrial, unproven := e.outage.confirm()
-	if began {
+	inTrial, firstPause := e.outage.confirm(a.ID)
+	if firstPause {
 		e.Log.Warn("the application is unavailable; pausing until it responds", "host", e.URL.Host, "status", status)
 	}
 	if !inTrial {
@@ -160,8 +158,6 @@ func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, p
 		if !a.releasable {
 			return nil
 		}
-	case e.Expect == 0 && unproven > maxUnprovenOutage:
-		return nil
 	case inTrial:
 		return client.Snooze(trialDelay)
 	}
@@ -170,19 +166,20 @@ func (e *endpoint) releaseIfOutage(ctx context.Context, a attempt, status int, p
 
 // completedDuringOutage ends the outage, and finds out whether HEAD requests had only made it seem like one.
 func (e *endpoint) completedDuringOutage(ctx context.Context) {
-	if !e.endOutage() {
+	suspects := e.endOutage()
+	if suspects == nil {
 		return
 	}
 	e.check(ctx, headCount())
-	if ctx.Err() == nil && e.outage.distrustHead() {
-		e.Log.Warn("the endpoint completes jobs but fails HEAD requests, so an outage will use up retries; respond to HEAD with 405",
+	if ctx.Err() == nil && e.outage.distrustHead(suspects) {
+		e.Log.Warn("the endpoint completes jobs but fails HEAD requests, so it is slow to detect outages; respond to HEAD with 405",
 			"host", e.URL.Host)
 	}
 }
 
 // awaitApplication returns when the application responds, when a trial is due, or when ctx ends.
 func (e *endpoint) awaitApplication(ctx context.Context) {
-	since, _ := e.outage.state()
+	since := e.outage.start()
 	waiting, cancel := context.WithTimeout(ctx, min(max(time.Since(since), minTrialWait), maxTrialWait))
 	defer cancel()
 	for !since.IsZero() && waiting.Err() == nil {
@@ -191,7 +188,7 @@ func (e *endpoint) awaitApplication(ctx context.Context) {
 			e.check(waiting, 1)
 		case <-waiting.Done():
 		}
-		since, _ = e.outage.state()
+		since = e.outage.start()
 	}
 	if since.IsZero() {
 		select {
@@ -204,25 +201,39 @@ func (e *endpoint) awaitApplication(ctx context.Context) {
 	}
 }
 
-func (o *outage) state() (since time.Time, headUseless bool) {
+func (o *outage) start() time.Time {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.since, o.headUseless
+	return o.since
 }
 
-// confirm records that a job and its HEAD requests have all failed. unproven is the length of the outage, unless HEAD is known to work.
-func (o *outage) confirm() (began, inTrial bool, unproven time.Duration) {
+func (o *outage) isCulprit(id string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	began = o.since.IsZero()
-	if began {
+	return o.culprits[id]
+}
+
+// confirm records that a job and its HEAD requests have all failed.
+func (o *outage) confirm(id string) (inTrial, firstPause bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.since.IsZero() {
 		o.since, o.trialLeft, o.hadTrial = time.Now(), 0, false
+		o.suspects = map[string]bool{}
+		if o.headUseless { // one error is then no reason to hold up the other jobs
+			o.trialLeft = trialJobs
+		}
 	}
-	if !o.headWorks {
-		unproven = time.Since(o.since)
+	if len(o.suspects) < maxUnanswered {
+		o.suspects[id] = true
 	}
 	o.trialLeft--
-	return began, o.trialLeft > 0, unproven
+	if o.trialLeft > 0 {
+		return true, false
+	}
+	firstPause = !o.hadPause
+	o.hadPause = true
+	return false, firstPause
 }
 
 func (o *outage) startTrial() {
@@ -235,27 +246,31 @@ func (o *outage) startTrial() {
 	o.hadTrial = true
 }
 
-func (o *outage) end() bool {
+func (o *outage) end() (suspects map[string]bool, hadPause bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	ended := !o.since.IsZero()
-	o.since = time.Time{}
-	return ended
+	suspects, hadPause = o.suspects, o.hadPause
+	o.since, o.suspects, o.hadPause = time.Time{}, nil, false
+	return suspects, hadPause
 }
 
 func (o *outage) trustHead() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.headWorks, o.headUseless = true, false
+	o.headWorks, o.headUseless, o.culprits = true, false, nil
 }
 
-// distrustHead stops the HEAD requests unless one has ever succeeded, and reports whether this call has stopped them.
-func (o *outage) distrustHead() bool {
+// distrustHead makes the suspects culprits, unless a HEAD has ever succeeded. It reports whether it does so for the first time.
+func (o *outage) distrustHead(suspects map[string]bool) (first bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.headWorks || o.headUseless {
+	if o.headWorks {
 		return false
 	}
-	o.headUseless = true
-	return true
+	if len(o.culprits) < maxUnanswered {
+		maps.Copy(suspects, o.culprits)
+	}
+	first = !o.headUseless
+	o.headUseless, o.culprits = true, suspects
+	return first
 }

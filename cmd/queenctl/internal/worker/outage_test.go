@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -13,7 +14,7 @@ import (
 )
 
 // The other tests of the worker are in cmd/queenctl. This one sets the age of an outage, which they would have to wait for.
-func TestLongOutageFailsJobsOnlyIfTheHandlerMayBeItsCause(t *testing.T) {
+func TestLongOutageFailsNoJob(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
 		rw.WriteHeader(http.StatusServiceUnavailable)
@@ -23,24 +24,12 @@ func TestLongOutageFailsJobsOnlyIfTheHandlerMayBeItsCause(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, c := range map[string]struct {
-		age       time.Duration
-		expect    int
-		headWorks bool
-		fails     bool
-	}{
-		"short":              {age: time.Minute},
-		"long":               {age: time.Hour, fails: true},
-		"long with --expect": {age: time.Hour, expect: http.StatusNoContent},
-		"long after a HEAD":  {age: time.Hour, headWorks: true},
-	} {
-		o := EndpointOptions{URL: u, Expect: c.expect, Dial: new(net.Dialer).DialContext, Log: slog.New(slog.DiscardHandler)}
-		e := NewEndpoint(o).(*endpoint)
-		e.outage.since, e.outage.headWorks = time.Now().Add(-c.age), c.headWorks
-		paused := false
-		result := e.run(t.Context(), &client.Message{DeliveryAttempt: 2 * maxReleasedAttempt}, func(error) { paused = true })
-		if failed := result.Error() == "HTTP 503"; failed != c.fails || !paused {
-			t.Errorf("%s: the result is %q, and paused is %t", name, result, paused)
-		}
+	e := NewEndpoint(EndpointOptions{URL: u, Dial: new(net.Dialer).DialContext, Log: slog.New(slog.DiscardHandler)}).(*endpoint)
+	e.outage.confirm("first")
+	e.outage.since = time.Now().Add(-time.Hour)
+	paused := false
+	result := e.run(t.Context(), &client.Message{DeliveryAttempt: 2 * maxReleasedAttempt}, func(error) { paused = true })
+	if !errors.Is(result, errGiveBack) || !paused {
+		t.Errorf("the result is %q, and paused is %t", result, paused)
 	}
 }

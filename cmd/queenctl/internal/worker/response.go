@@ -1,16 +1,18 @@
 package worker
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/wire"
 )
+
+var errWrongSuccess = errors.New("since 0.11.0, only 204 completes a job by default")
 
 // result reads the whole response, because an application may send its status before it has finished the job.
 func (e *endpoint) result(resp *http.Response) error {
@@ -24,12 +26,11 @@ func (e *endpoint) result(resp *http.Response) error {
 	delay, postponed := retryAfter(resp)
 	e.warnOfBusyEndpoint(postponed)
 	switch {
-	case code/100 == 2 && e.Expect != 0 && code != e.Expect:
+	case code/100 == 2 && code != e.Expect:
 		status = fmt.Errorf("%w instead of the expected %d", status, e.Expect)
 	case code/100 == 2 && err != nil:
 		status = fmt.Errorf("%w, but the response is incomplete: %w", status, err)
 	case code/100 == 2:
-		e.warnOfWebPage(resp)
 		return nil
 	case code/100 == 3:
 		status = withRedirectTarget(status, resp)
@@ -57,16 +58,17 @@ func (e *endpoint) warnOfBusyEndpoint(postponed bool) {
 	})
 }
 
-// warnOfWebPage only warns, because a working PHP handler sends the same status and type by default.
-func (e *endpoint) warnOfWebPage(resp *http.Response) {
-	html := strings.HasPrefix(strings.ToLower(resp.Header.Get("Content-Type")), "text/html")
-	if e.Expect != 0 || resp.StatusCode != http.StatusOK || !html {
-		return
+// checkSuccessStatus returns the error that ends the worker if the endpoint seems to report success with another status.
+// Going on would run every job once for each retry, and then give it up.
+func (e *endpoint) checkSuccessStatus(status int) error {
+	if status == e.Expect {
+		e.statusAgreed.Store(true)
 	}
-	e.webPageWarning.Do(func() {
-		e.Log.Warn("a 200 response of type text/html completed a job, but may be a web page that never ran it; "+
-			"let the handler respond with 204, and pass --expect 204", "host", e.URL.Host)
-	})
+	if status/100 != 2 || e.statusAgreed.Load() {
+		return nil
+	}
+	return fmt.Errorf("the endpoint responded with %d, but %w. The job stays in the queue. "+
+		"Check that --post names your handler, and let it respond with 204 or pass --expect %[1]d", status, errWrongSuccess)
 }
 
 // withRedirectTarget leaves out the parts of the address that can hold credentials.
