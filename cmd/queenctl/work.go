@@ -16,6 +16,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/cmd/queenctl/internal/worker"
+	"github.com/queengate/queengate/wire"
 )
 
 const workHelp = `Run a command, or post to a web application, for each job of a queue.
@@ -56,7 +57,7 @@ func (a *app) workCommand() *cobra.Command {
 	f.StringArrayVar(&w.headers, "header", nil, "add a `header` such as 'Name: value' to each POST, or those in @FILE; repeatable")
 	f.Var(parsed(&w.Concurrency, parsePositive), "concurrency", "`number` of jobs that run at once (default 1)")
 	f.StringVar(&w.Group, "group", "", "`name` of the consumer group (default: the default group)")
-	f.Var(&parsedFlag{set: w.setStart}, "start", "`position` at which a new --group starts: all, new, a time, or a duration ago (default new)")
+	f.Var(&parsedFlag{set: w.setStart}, "start", "`position` of a new --group: all, new, a time, or a duration ago; required")
 	f.StringVarP(&w.Partition, "partition", "p", "", "take jobs only from the partition with this `name`")
 	f.Var(parsed(&w.Lease, parseSeconds), "lease", "`duration` for which a killed worker holds its jobs (default 30s)")
 	f.Var(parsed(&w.JobTimeout, parseDuration), "job-timeout", "fail a job after this `duration` (default: no limit)")
@@ -73,6 +74,8 @@ func (w *workFlags) setStart(text string) (err error) {
 	}
 	return nil
 }
+
+func (w *workFlags) namesGroup() bool { return w.Group != "" && w.Group != wire.QueueModeGroup }
 
 func parseSuccessStatus(text string) (int, error) {
 	status, err := strconv.Atoi(text)
@@ -93,7 +96,10 @@ func (w *workFlags) check(cmd *cobra.Command, args []string) (err error) {
 		return errors.New("give either --post URL, or -- and a command")
 	case w.Lease == 0:
 		return errors.New("--lease must be at least 1s")
-	case w.Group == "" && cmd.Flags().Changed("start") && w.SubscriptionMode != client.FromAll:
+	case w.namesGroup() && !cmd.Flags().Changed("start"):
+		return errors.New("since 0.11.0, --group needs --start: all runs the existing jobs, and new skips them; " +
+			"a group that exists keeps its position")
+	case !w.namesGroup() && cmd.Flags().Changed("start") && w.SubscriptionMode != client.FromAll:
 		return errors.New("--start needs --group: the default group always starts at the oldest job")
 	case w.post == "" && len(w.headers) > 0:
 		return errors.New("--header needs --post")
@@ -147,9 +153,6 @@ func (a *app) work(ctx context.Context, c *client.Client, w *workFlags, args []s
 				return fmt.Errorf("--header: %w", err)
 			}
 		}
-	}
-	if w.Group != "" && w.SubscriptionMode == "" && w.SubscriptionFrom.IsZero() {
-		w.Log.Info("--start is not set; if this group is new, it skips the existing jobs", "group", w.Group)
 	}
 	ctx, stop := interruptible(ctx, syscall.SIGQUIT) // the stop signal of the official PHP-FPM images
 	defer stop()

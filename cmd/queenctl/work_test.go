@@ -38,6 +38,7 @@ func TestWorkRefusesBadInput(t *testing.T) {
 		{exitUsage, "has no unit", post("--job-timeout", "30")},
 		{exitUsage, "--stop-timeout", post("--stop-timeout", "-1s")},
 		{exitUsage, "want all, new or a time", post("--group", "g", "--start", "oldest")},
+		{exitUsage, "--group needs --start", post("--group", "g")},
 		{exitUsage, "--start needs --group", post("--start", "new")},
 		{exitUsage, "must have the form", post("--header", "Bearer secret")},
 		{exitUsage, "must have the form", post("--header", "A: secret\r\nB: 2")},
@@ -65,12 +66,26 @@ func TestWorkChoosesGroupStartAndPartition(t *testing.T) {
 	}
 	work("all", "--start", "all", "--partition", "Default")
 	work("hour", "--start", "1h", "--partition", "Default")
-	work("new", "--start", "new")
+	work("new", "--start", "new", "--json").awaitOutput(`"msg":"taking jobs"`)
 	w.eventually("new jobs", "groups", "list", "jobs")
 	w.push("fresh")
 	for group, want := range map[string]string{"all": "old\nfresh\n", "hour": "old\nfresh\n", "new": "fresh\n"} {
 		if w.awaitFile(group, "fresh"); w.read(group) != want {
 			t.Errorf("group %s ran %q, want %q", group, w.read(group), want)
+		}
+	}
+}
+
+func TestWorkKeepsThePositionOfAnExistingGroup(t *testing.T) {
+	t.Parallel()
+	for _, start := range []string{"all", "new"} {
+		w := newWorkTest(t)
+		w.push("done")
+		w.consume("jobs", "mailer", 1, client.Completed, "")
+		w.push("waiting")
+		w.workScript("echo $id >> runs", "--group", "mailer", "--start", start)
+		if w.awaitFile("runs", "waiting"); w.read("runs") != "waiting\n" {
+			t.Errorf("with --start %s, the group ran %q", start, w.read("runs"))
 		}
 	}
 }
