@@ -151,7 +151,11 @@ func TestWorkKeepsWorkingIfEveryHeadGets503(t *testing.T) {
 			app := proxiedApp{headStatus: http.StatusServiceUnavailable}
 			p := w.workEndpoint(app.handle)
 			p.awaitOutput(pausing)
-			w.pushItem(client.Item{Partition: "other", TransactionID: "healthy"})
+			for i, bad := range []string{"502", "503"} { // only a completed job shows that the others are at fault
+				w.await("an attempt of "+bad, func() bool { return strings.Contains(app.ran(), bad) })
+				w.pushItem(client.Item{Partition: "other", TransactionID: fmt.Sprint("healthy", i)})
+				w.awaitDead(bad, "HTTP "+bad)
+			}
 			w.awaitFinished(2)
 			p.checkOutput("respond to HEAD with 405", 1)
 		})
