@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +29,11 @@ func (a *app) ephemeralCommand() *cobra.Command {
 func (a *app) onEphemeral(usage, summary string, run func(context.Context, client.Ephemeral, []string) error) *cobra.Command {
 	return command(a.data, usage, summary, func(ctx context.Context, c *client.Client, args []string) error {
 		return run(ctx, c.Ephemeral(args[0]), args)
-	}, namesOf(a.data, (*client.Client).EphemeralQueues, func(q wire.EphemeralQueue) string { return q.Queue }))
+	}, a.ephemeralNames())
+}
+
+func (a *app) ephemeralNames() lister {
+	return namesOf(a.data, (*client.Client).EphemeralQueues, func(q wire.EphemeralQueue) string { return q.Queue })
 }
 
 func (a *app) listEphemeral(ctx context.Context, c *client.Client, _ []string) error {
@@ -100,24 +105,55 @@ func (a *app) ephemeralPopCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) ephemeralConfigureCommand() *cobra.Command {
-	var o wire.EphemeralOptions
-	cmd := a.onEphemeral("configure QUEUE", "Declare a queue; omitted options return to their defaults", func(ctx context.Context, q client.Ephemeral, args []string) error {
-		stored, err := q.Configure(ctx, o)
-		if err != nil {
-			return err
+// ephemeralFlags are nil unless they are given.
+type ephemeralFlags struct {
+	maxLength, maxBytes, ttl, lease, retryLimit, windowMillis, windowCount *int
+	policy                                                                 *string
+}
+
+// applyTo keeps the options that are not given, which the server would reset.
+func (f ephemeralFlags) applyTo(o wire.EphemeralOptions) wire.EphemeralOptions {
+	for option, given := range map[*int]*int{
+		&o.MaxLength: f.maxLength, &o.MaxBytes: f.maxBytes, &o.TTLSeconds: f.ttl, &o.LeaseSeconds: f.lease,
+		&o.RetryLimit: f.retryLimit, &o.Window.Millis: f.windowMillis, &o.Window.Count: f.windowCount,
+	} {
+		if given != nil {
+			*option = *given
 		}
-		return a.printf(stored, "Configured ephemeral queue %s.", args[0])
-	})
+	}
+	if f.policy != nil {
+		o.Policy = *f.policy
+	}
+	return o
+}
+
+func (a *app) ephemeralConfigureCommand() *cobra.Command {
+	var flags ephemeralFlags
+	cmd := command(a.data, "configure QUEUE", "Declare a queue or change the given options",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			queues, err := c.EphemeralQueues(ctx)
+			if err != nil {
+				return err
+			}
+			var current wire.EphemeralOptions
+			if i := slices.IndexFunc(queues, func(q wire.EphemeralQueue) bool { return q.Queue == args[0] }); i >= 0 {
+				current = queues[i].Options
+			}
+			stored, err := c.Ephemeral(args[0]).Configure(ctx, flags.applyTo(current))
+			if err != nil {
+				return err
+			}
+			return a.printf(stored, "Configured ephemeral queue %s.", args[0])
+		}, a.ephemeralNames())
 	f := cmd.Flags()
-	f.Var(parsed(&o.MaxLength, parsePositive), "max-length", "largest `number` of messages held")
-	f.Var(parsed(&o.MaxBytes, positive(parse.Bytes)), "max-bytes", "`size` of the payloads held at most, such as 16MiB")
-	f.StringVar(&o.Policy, "policy", "", "`action` when full: reject or dropOldest")
-	f.Var(parsed(&o.TTLSeconds, secondsAs[int]), "ttl", "`duration` after which a message is dropped")
-	f.Var(parsed(&o.LeaseSeconds, secondsAs[int]), "lease", "`duration` that a consumer has to acknowledge")
-	f.Var(parsed(&o.RetryLimit, parsePositive), "retry-limit", "`number` of deliveries, the first included")
-	f.Var(parsed(&o.Window.Millis, positive(parse.Milliseconds)), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
-	f.Var(parsed(&o.Window.Count, parsePositive), "window-count", "`number` of messages that ends the window early")
+	f.Var(ifGiven(&flags.maxLength, parsePositive), "max-length", "largest `number` of messages held")
+	f.Var(ifGiven(&flags.maxBytes, positive(parse.Bytes)), "max-bytes", "`size` of the payloads held at most, such as 16MiB")
+	f.Var(ifGiven(&flags.policy, verbatim), "policy", "`action` when full: reject or dropOldest")
+	f.Var(ifGiven(&flags.ttl, secondsAs[int]), "ttl", "`duration` after which a message is dropped; 0 for never")
+	f.Var(ifGiven(&flags.lease, secondsAs[int]), "lease", "`duration` that a consumer has to acknowledge")
+	f.Var(ifGiven(&flags.retryLimit, parsePositive), "retry-limit", "`number` of deliveries, the first included")
+	f.Var(ifGiven(&flags.windowMillis, parseMilliseconds), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
+	f.Var(ifGiven(&flags.windowCount, parseInt), "window-count", "`number` of messages that ends the window early")
 	return cmd
 }
 

@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/queengate/queengate/wire"
+)
 
 func TestEphemeral(t *testing.T) {
 	t.Parallel()
@@ -15,4 +19,18 @@ func TestEphemeral(t *testing.T) {
 	c.prints("Dropped 1 message", "ephemeral", "reset", "a/b", "--yes")
 	c.ok("ephemeral", "delete", "a/b", "--yes")
 	c.fails("not found", "ephemeral", "delete", "a/b", "--yes")
+}
+
+func TestEphemeralConfigureKeepsTheOtherOptions(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	want := decode[wire.EphemeralOptions](c, "ephemeral", "configure", "q", "--ttl", "10m", "--policy", "dropOldest", "--window-ms", "5")
+	want.MaxLength = 7
+	if got := decode[wire.EphemeralOptions](c, "ephemeral", "configure", "q", "--max-length", "7"); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	want.TTLSeconds, want.Window.Millis = 0, 0
+	if got := decode[wire.EphemeralOptions](c, "ephemeral", "configure", "q", "--ttl", "0", "--window-ms", "0"); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
 }

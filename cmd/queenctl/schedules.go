@@ -1,8 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -35,22 +38,29 @@ func (a *app) schedulesCommand() *cobra.Command {
 
 func (a *app) setScheduleCommand(names lister) *cobra.Command {
 	var config client.ScheduleConfig
-	cmd := command(a.data, "set NAME QUEUE CRON JSON", "Create or replace a schedule", func(ctx context.Context, c *client.Client, args []string) error {
+	set := func(ctx context.Context, c *client.Client, args []string) error {
 		format := messageFormat{defaults: client.Item{Queue: args[1]}}
 		item, err := format.parse([]byte(args[3]))
 		if err != nil {
 			return fmt.Errorf("payload: %w", err)
 		}
+		current, err := c.GetSchedule(ctx, args[0])
+		if e, ok := errors.AsType[*client.Error](err); err != nil && (!ok || e.Status != http.StatusNotFound) {
+			return err
+		}
+		config.Partition = cmp.Or(config.Partition, current.Partition)
+		config.Timezone = cmp.Or(config.Timezone, current.Timezone)
 		config.Queue, config.Cron, config.Payload = args[1], args[2], item.Payload
 		s, err := c.PutSchedule(ctx, args[0], config)
 		if err != nil {
 			return err
 		}
 		return a.printSchedule(s)
-	}, names, a.queueNames())
+	}
+	cmd := command(a.data, "set NAME QUEUE CRON JSON", "Create or change a schedule", set, names, a.queueNames())
 	cmd.Example = `  queenctl schedules set nightly reports '30 2 * * *' '{"report": "sales"}' --timezone Europe/Berlin`
-	cmd.Flags().StringVarP(&config.Partition, "partition", "p", "", "`name` of the partition")
-	cmd.Flags().StringVar(&config.Timezone, "timezone", "UTC", "IANA `name` of the time zone")
+	cmd.Flags().StringVarP(&config.Partition, "partition", "p", "", "`name` of the partition (default: unchanged)")
+	cmd.Flags().StringVar(&config.Timezone, "timezone", "", "IANA `name` of the time zone (default: unchanged, or UTC)")
 	return cmd
 }
 

@@ -14,3 +14,12 @@ func TestScheduleCommands(t *testing.T) {
 	c.ok("schedules", "delete", "leap/day")
 	c.fails("no schedule", "schedules", "delete", "leap/day")
 }
+
+func TestScheduleSetKeepsThePartitionAndTimeZone(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.prints("Time zone UTC", "schedules", "set", "s", "q", "@yearly", "1")
+	c.ok("schedules", "set", "s", "q", "@yearly", "1", "--partition", "p", "--timezone", "Asia/Tokyo")
+	c.prints("Partition p Cron 0 0 1 * * Time zone Asia/Tokyo", "schedules", "set", "s", "q", "@monthly", "2")
+	c.prints("Time zone UTC", "schedules", "set", "s", "q", "@monthly", "2", "--timezone", "UTC")
+}

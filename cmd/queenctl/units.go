@@ -84,3 +84,8 @@ func secondsAs[N int | int64](text string) (N, error) {
 	d, err := parseSeconds(text)
 	return N(d / time.Second), err
 }
+
+func parseMilliseconds(text string) (int, error) {
+	n, err := parse.Milliseconds(text)
+	return int(n), err
+}
