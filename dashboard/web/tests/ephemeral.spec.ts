@@ -7,6 +7,10 @@ test('declare, configure, inspect, clear and delete an ephemeral queue', async (
   await ui.save('Save', { Name: queue, 'Maximum messages': '50' });
   await tenant.api('POST', '/ephemeral/push', { queue, messages: [{ payload: 1 }, { payload: 2 }, { payload: 3 }] });
   await tenant.api('GET', `/ephemeral/pop?queue=${encodeURIComponent(queue)}&group=screens`);
+  await ui.click('Declare queue');
+  await ui.submit('Save', { Name: queue });
+  await ui.expectError('already declared');
+  await ui.click('Cancel');
   await ui.click('Configure', ui.row(queue));
   await ui.save('Save', { 'Time to live': '10 min' });
   expect(await tenant.api('GET', '/ephemeral/queues')).toMatchObject({

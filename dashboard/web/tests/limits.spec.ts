@@ -195,7 +195,6 @@ test('full storage comes first, with its history and advice for a queue that nob
   await ui.expectUsableEverywhere();
   await ui.follow("Open the queue's options");
   await expect(ui.field('Retention')).toBeVisible();
-  await expect(ui.field('Delete old messages')).toBeVisible();
 });
 
 test('a refusal that a retry cannot cure comes before more frequent ones', async ({ ui, tenant, server }) => {

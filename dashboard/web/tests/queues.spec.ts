@@ -281,6 +281,17 @@ test('the storage warning shows what holds the bytes, and offers retention', asy
   });
 });
 
+test('a retention period in the options takes effect, and an inactive one does not', async ({ ui, tenant }) => {
+  await tenant.api('POST', '/configure', { queue: 'orders', options: { retentionSeconds: 1 } });
+  await ui.open('queues/detail', { queue: 'orders', tab: 'options' });
+  await expect(ui.field('Retention')).toHaveValue('0');
+  await ui.submit('Review changes', { 'Completed retention': '1h' });
+  await ui.save('Save options');
+  expect(await tenant.api('GET', '/resources/queues/orders')).toMatchObject({
+    options: { retentionEnabled: true, completedRetentionSeconds: 3600, retentionSeconds: 0 },
+  });
+});
+
 test('a queue says how many unfinished messages have expired @long', async ({ ui, page, tenant }) => {
   await tenant.api('POST', '/configure', { queue: 'orders', options: { retentionEnabled: true, retentionSeconds: 1 } });
   await tenant.push('orders', 4);
@@ -291,14 +302,14 @@ test('a queue says how many unfinished messages have expired @long', async ({ ui
   await expect(page.getByText('4 unfinished messages expired in the last day')).toBeVisible();
 });
 
-test('seven options show at first, and dead letters count as kept while either option keeps them', async ({
+test('six options show at first, and dead letters count as kept while either option keeps them', async ({
   ui,
   tenant,
 }) => {
   await tenant.api('POST', '/configure', { queue: 'orders', options: { deadLetterQueue: false } });
   await ui.open('queues/detail', { queue: 'orders', tab: 'options' });
   await expect(ui.field('Keep dead letters')).toBeChecked();
-  await expect(ui.main.locator('input:visible')).toHaveCount(7);
+  await expect(ui.main.locator('input:visible')).toHaveCount(6);
   await ui.main.getByText('More options').click();
-  await expect(ui.main.locator('input:visible')).toHaveCount(27);
+  await expect(ui.main.locator('input:visible')).toHaveCount(26);
 });

@@ -13,11 +13,11 @@ test('a retention is read with its unit, and the review counts what it deletes',
   await expect(ui.field('Retry limit')).toBeFocused();
   await ui.expectAccessible();
 
-  await ui.submit('Review changes', { 'Retry limit': '10k', 'Delete old messages': true });
+  await ui.submit('Review changes', { 'Retry limit': '10k' });
   await expect(ui.dialog).toContainText('No stored message would be deleted now.');
   await ui.save('Save options');
   expect(await tenant.api('GET', '/resources/queues/orders')).toMatchObject({
-    options: { retentionSeconds: 7 * 86400, retryLimit: 10_000 },
+    options: { retentionEnabled: true, retentionSeconds: 7 * 86400, retryLimit: 10_000 },
   });
 
   await expect(async () => {

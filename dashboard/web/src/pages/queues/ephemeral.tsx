@@ -1,5 +1,5 @@
 import { api } from '../../api/client';
-import { path } from '../../api/http';
+import { invalid, path } from '../../api/http';
 import { mapQuery, useSizedQuery } from '../../api/query';
 import { groupLabel } from '../../api/queues';
 import { can } from '../../api/session';
@@ -44,7 +44,7 @@ export function EphemeralQueues() {
     <CardPage
       title="Ephemeral queues"
       about="Held in a broker's memory. Their messages are lost when it stops."
-      actions={<Configure />}
+      actions={<Configure others={query.data?.queues} />}
     >
       <SearchTable<Queue>
         label="Ephemeral queues"
@@ -72,11 +72,15 @@ export function EphemeralQueues() {
   );
 }
 
-function Configure({ existing }: { existing?: Queue }) {
+function Configure({ existing, others = [] }: { existing?: Queue; others?: Queue[] }) {
   async function save(values: Values) {
+    const queue = existing?.queue ?? values.text('queue');
+    if (others.some((q) => q.queue === queue && q.tier === 'declared')) {
+      throw invalid('queue', 'This queue is already declared. Select Configure in its row.');
+    }
     const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name)]));
     await api.post('/api/v1/ephemeral/configure', {
-      queue: existing?.queue ?? values.text('queue'),
+      queue,
       options: { ...existing?.options, ...numbers, policy: values.text('policy') },
     });
     return 'Options saved';

@@ -10,7 +10,7 @@ import { Confirm, openDialog } from '../../ui/dialog';
 import { AmountInput, Checkbox, Fieldset, Form, Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { Changes } from '../../ui/table';
-import { previewRetention } from './retention-preview';
+import { previewRetention, withRetentionSwitch } from './retention-preview';
 
 /** A number is a count unless it has a kind. */
 type Option = [name: string, label: string, more?: { kind?: AmountKind; hint?: string }];
@@ -18,14 +18,13 @@ type Option = [name: string, label: string, more?: { kind?: AmountKind; hint?: s
 const seconds = (hint?: string) => ({ kind: 'seconds' as const, hint });
 
 const retention: Option[] = [
-  ['retentionEnabled', 'Delete old messages', { hint: 'Turns on the two retention times.' }],
   ['retentionSeconds', 'Retention', seconds('Deletes older messages, read or not. 0 is off.')],
   [
     'completedRetentionSeconds',
     'Completed retention',
     seconds('Deletes older messages that every group has finished. 0 is off.'),
   ],
-  ['maxWaitTimeSeconds', 'Maximum wait', seconds('Deletes older messages even with retention off. 0 is off.')],
+  ['maxWaitTimeSeconds', 'Maximum wait', seconds('Deletes older messages, even those held for a group. 0 is off.')],
   ['retentionSinkHold', 'Hold for group', { hint: 'A consumer group that retention waits for.' }],
   ['retentionSinkHoldMaxSeconds', 'Longest hold', seconds()],
 ];
@@ -74,7 +73,7 @@ const all = Object.values(sections).flat();
 /** The options that are shown at first. */
 const common = {
   'Leases and retries': ['leaseTime', 'retryLimit', 'retryBackoffMs', 'deadLetterQueue'],
-  Retention: ['retentionEnabled', 'retentionSeconds', 'completedRetentionSeconds'],
+  Retention: ['retentionSeconds', 'completedRetentionSeconds'],
 };
 const isRare = ([name]: Option) => !Object.values(common).flat().includes(name);
 
@@ -93,9 +92,12 @@ function read(values: Values, name: string, current: Value): Value {
   return values.text(name) === String(current) ? current : values.number(name); // the API stores negative values too
 }
 
+const byName = (changes: { name: string; value: Value }[]) => Object.fromEntries(changes.map((c) => [c.name, c.value]));
+
 export function Options({ queue, options: stored }: { queue: string; options: QueueOptions }) {
   // The server keeps dead letters if either of two options is on, so one checkbox reads and writes both.
   const options: QueueOptions = { ...stored, deadLetterQueue: !!stored.deadLetterQueue || !!stored.dlqAfterMaxRetries };
+  if (!stored.retentionEnabled) Object.assign(options, { retentionSeconds: 0, completedRetentionSeconds: 0 });
   async function review(values: Values) {
     const page = route.get();
     const changes = all
@@ -103,7 +105,7 @@ export function Options({ queue, options: stored }: { queue: string; options: Qu
       .filter(({ name, value }) => value !== (options[name] ?? ''));
     if (!changes.length) throw new Error('Nothing has changed.');
     async function save() {
-      const changed = Object.fromEntries(changes.map((c) => [c.name, c.value]));
+      const changed = await withRetentionSwitch(queue, byName(changes));
       // Merging only the changes preserves what others have changed meanwhile.
       const saved = await api.post<{ options: QueueOptions; warnings?: string[] }>('/api/v1/configure', {
         queue,
@@ -118,7 +120,8 @@ export function Options({ queue, options: stored }: { queue: string; options: Qu
       ].join('. ');
     }
     const ofRetention = changes.filter((c) => retention.some(([name]) => name === c.name));
-    const preview = ofRetention.length ? await previewRetention(queue, ofRetention) : undefined;
+    const planned = await withRetentionSwitch(queue, byName(ofRetention));
+    const preview = ofRetention.length ? await previewRetention(queue, planned) : undefined;
     if (route.get() !== page) return; // the user has left while the messages were counted
     openDialog(
       <Confirm

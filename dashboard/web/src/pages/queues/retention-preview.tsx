@@ -1,5 +1,6 @@
 import { api } from '../../api/client';
 import { path, toApiError } from '../../api/http';
+import type { QueueDetail, QueueOptions } from '../../api/queues';
 import { count, plural } from '../../lib/format';
 import { Notice } from '../../ui/feedback';
 
@@ -9,9 +10,17 @@ interface Preview {
   partial: boolean;
 }
 
+/** Completes changed options so that a retention period among them takes effect, and no period that is switched off does. */
+export async function withRetentionSwitch(queue: string, changed: Partial<QueueOptions>) {
+  if (!changed['retentionSeconds'] && !changed['completedRetentionSeconds']) return changed;
+  const { options } = await api.get<QueueDetail>(`${path`/api/v1/resources/queues/${queue}`}?limit=1`);
+  const cleared = options['retentionEnabled'] ? {} : { retentionSeconds: 0, completedRetentionSeconds: 0 };
+  return { ...cleared, ...changed, retentionEnabled: true };
+}
+
 /** Counts the stored messages that retention would delete after the changes, and returns that count with a warning. */
-export async function previewRetention(queue: string, changes: { name: string; value?: unknown }[]) {
-  const query = new URLSearchParams(changes.map((c) => [c.name, String(c.value)]));
+export async function previewRetention(queue: string, changed: Partial<QueueOptions>) {
+  const query = new URLSearchParams(Object.entries(changed).map(([name, value]) => [name, String(value)]));
   let preview: Preview;
   try {
     preview = await api.get(`${path`/api/v1/resources/queues/${queue}/retention-preview`}?${query.toString()}`);

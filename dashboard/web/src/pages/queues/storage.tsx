@@ -3,7 +3,7 @@ import { api } from '../../api/client';
 import type { EffectiveLimits } from '../../api/control';
 import { path } from '../../api/http';
 import { mapQuery, slow, useQuery } from '../../api/query';
-import { type QueueDetail, type QueueSummary } from '../../api/queues';
+import { type QueueSummary } from '../../api/queues';
 import { can, standalone } from '../../api/session';
 import { bytes, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
@@ -14,7 +14,7 @@ import { AmountInput, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { numeric, Table } from '../../ui/table';
 import { GroupLink } from './delivery';
-import { previewRetention } from './retention-preview';
+import { previewRetention, withRetentionSwitch } from './retention-preview';
 
 interface Holder {
   group: string;
@@ -45,15 +45,8 @@ function SetRetention({ queue }: { queue: string }) {
   const proposed = useProposedRetention();
   async function review(values: Values) {
     const page = route.get();
-    const current = await api.get<QueueDetail>(`${path`/api/v1/resources/queues/${queue}`}?limit=1`);
-    const options = {
-      retentionEnabled: true,
-      completedRetentionSeconds: values.number('seconds'),
-      // An inactive age limit must not begin to delete unread messages.
-      ...(current.options['retentionEnabled'] ? {} : { retentionSeconds: 0 }),
-    };
-    const changes = Object.entries(options).map(([name, value]) => ({ name, value }));
-    const preview = await previewRetention(queue, changes);
+    const options = await withRetentionSwitch(queue, { completedRetentionSeconds: values.number('seconds') });
+    const preview = await previewRetention(queue, options);
     if (route.get() !== page) return 'Retention was not changed';
     const save = () => api.post('/api/v1/configure', { queue, mode: 'merge', options }).then(() => 'Retention saved');
     return (
@@ -82,7 +75,7 @@ function SetRetention({ queue }: { queue: string }) {
 const isUnread = (s: Storage) => s.retainedBytes > 0 && !s.completedBytes && !s.heldBy.length;
 
 const unreadAdvice =
-  "that no consumer group reads, so consume or clear them. To let them expire, turn on “Delete old messages” and set “Retention” in the queue's options.";
+  "that no consumer group reads, so consume or clear them. To let them expire, set “Retention” in the queue's options.";
 
 function summarize(storage: Storage) {
   const { retainedBytes, completedBytes, completedRetentionSeconds, partial } = storage;
