@@ -80,5 +80,6 @@ Artisan::command('scenarios', function () {
     });
     DB::beginTransaction();
     dispatch(new Steps('rolled back'))->afterCommit();
+    dispatch(new Steps('rolled back by default'));
     DB::rollBack();
 });
