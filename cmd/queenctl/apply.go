@@ -94,7 +94,7 @@ func (a *app) applyCommand() *cobra.Command {
 		return a.apply(ctx, changes, secretsFile)
 	})
 	files.register(cmd)
-	cmd.Flags().StringVar(&secretsFile, "secrets-file", "", "append the secrets of new keys to this `file` as JSON Lines, instead of printing them")
+	cmd.Flags().StringVar(&secretsFile, "secrets-file", "", "append new keys' secrets to this `file` as JSON Lines; needed without a terminal")
 	return cmd
 }
 
@@ -150,14 +150,13 @@ func (a *app) diff(ctx context.Context, s *manifest.Server, files fileFlags) ([]
 	if err != nil {
 		return nil, err
 	}
-	changes, err := s.Diff(ctx, &wanted)
-	if err != nil && len(changes) > 0 { // scripts expect no standard output from a failed comparison
-		err = errors.Join(err, (&app{stdout: a.stderr}).printChanges(changes))
-	}
-	return changes, err
+	return s.Diff(ctx, &wanted)
 }
 
 func (a *app) apply(ctx context.Context, changes []*manifest.Change, secretsFile string) (err error) {
+	if i := slices.IndexFunc(changes, (*manifest.Change).CreatesSecret); i >= 0 && secretsFile == "" && !isTerminal(a.stdout) {
+		return fmt.Errorf("nothing was changed, because the secret of %s would end up in a log: pass --secrets-file FILE", changes[i])
+	}
 	if err := a.confirmRisks(changes); err != nil {
 		return err
 	}
@@ -223,9 +222,9 @@ func (a *app) printChanges(changes []*manifest.Change) error {
 		sign, remark := "~ ", ""
 		switch {
 		case c.Unlisted:
-			sign, remark = "? ", "Not in the file: list it, or delete it by hand"
+			sign, remark = "? ", "Not in the file: list it, delete it by hand, or use ignore_unlisted"
 			if c.PublicID != "" {
-				remark = fmt.Sprintf("Not in the file: list it, or run 'queenctl keys revoke %s %s'", c.Cluster, c.PublicID)
+				remark = fmt.Sprintf("Not in the file: list it, run 'queenctl keys revoke %s %s', or use ignore_unlisted", c.Cluster, c.PublicID)
 			}
 		case c.Error != "":
 			sign, remark = "! ", "Cannot be compared: "+c.Error

@@ -3,7 +3,9 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -21,8 +23,15 @@ import (
 // config is with for a configuration, in which $ stands for the name of the test's cluster.
 func (c *cli) config(text string) *cli { return c.with(strings.ReplaceAll(text, "$", c.cluster)) }
 
-// part is config for the fields of the test's cluster.
-func (c *cli) part(fields string) *cli { return c.config("clusters: [{slug: $, " + fields + "}]") }
+// part is config for the fields of the test's cluster. It ignores the objects that it does not list.
+func (c *cli) part(fields string) *cli {
+	return c.config("clusters: [{slug: $, ignore_unlisted: [queues, schedules, keys], " + fields + "}]")
+}
+
+// onPro begins the fields of a part that has settings of the cluster.
+const onPro = "tenant: $, plan: pro, "
+
+func (c *cli) secretsFile() string { return filepath.Join(c.t.TempDir(), "secrets") }
 
 // asTenant returns a cli that has only a new API key.
 func (c *cli) asTenant(keyFlags ...string) *cli {
@@ -37,7 +46,7 @@ func (c *cli) asTenant(keyFlags ...string) *cli {
 // converges applies standard input, after which a diff must find nothing.
 func (c *cli) converges(flags ...string) {
 	c.t.Helper()
-	c.ok(append([]string{"apply", "-f", "-"}, flags...)...)
+	c.ok(append([]string{"apply", "-f", "-", "--secrets-file", c.secretsFile()}, flags...)...)
 	c.prints("No changes.", "diff", "-f", "-", "--exit-code=false")
 }
 
@@ -78,15 +87,19 @@ func TestApplyConvergesAndExports(t *testing.T) {
 		t.Fatalf("diff exited with %d: %s", status, stderr)
 	}
 	c.fails("not found", "plans", "export", c.cluster)
-	changes := decode[[]manifest.Change](file, "apply", "-f", "-")
-	web := changes[len(changes)-1]
+	secrets := c.secretsFile()
+	file.ok("apply", "-f", "-", "--secrets-file", secrets)
+	var web manifest.Change
+	if saved, err := os.ReadFile(secrets); err != nil || json.Unmarshal(saved, &web) != nil {
+		t.Fatalf("cannot read the secret from %q: %v", saved, err)
+	}
 	c.eventually("1 queued", "push", "mail", "1", "--key", web.Secret)
 	file.prints("No changes.", "apply", "-f", "-")
 	c.ok("keys", "rotate", cluster, web.PublicID)
 	file.prints("No changes.", "diff", "-f", "-")
 
 	admin := c.ok("keys", "create", cluster, "web", "--scopes", "admin,read:payload")
-	file.fails("line 21: key web: several keys have this name", "diff", "-f", "-")
+	file.exits(exitDiffers, "diff -f -", "line 21: key web: several keys have this name")
 	c.eventually(`{"z":12345678901234567890123,"day":"2030-01-01","a":[1.50,"1e999","<b>",null],"<<":"no"}`, "schedules", "get", "yearly", "--key", admin)
 	c.ok("schedules", "set", "escapes", "mail", "@yearly", `"\ud83d\ude00 \/ \u0085\u007f"`, "--key", admin)
 	exported := c.ok("export", "--cluster", cluster)
@@ -97,49 +110,43 @@ func TestApplyConvergesAndExports(t *testing.T) {
 	c.with(c.ok("export", "--cluster", cluster, "--json")).prints("No changes.", "apply", "-f", "-")
 
 	c.ok("queues", "configure", "mail", "--retry-limit", "9", "--key", admin)
-	c.with(exported).prints("/mail retryLimit 9 -> 3", "apply", "-f", "-")
-	c.config("clusters: [{slug: new-$, queues: [{name: mail}], schedules: [], keys: []}]").prints("No changes.", "apply", "-f", "-", "--yes")
-	c.config("clusters: [{slug: new-$, keys: [{name: web, public_id: AAAAAAAA, expires_at: 2020-01-01}]}]").converges()
-	c.config("clusters: [{slug: new-$, overrides: {max_req_per_sec: 0}, queues: [{name: late}]}]").converges("--yes")
-	c.with(exported).eventually("which is allowed no requests", "apply", "-f", "-")
+	c.with(exported).prints("/mail retryLimit 9 -> 3", "apply", "-f", "-", "--yes")
+	const entry = "clusters: [{slug: new-$, ignore_unlisted: [queues, schedules, keys], "
+	c.config(entry + "keys: [{name: web, scopes: [read], public_id: AAAAAAAA, expires_at: 2020-01-01}]}]").converges()
 	c.ok("clusters", "set-status", cluster, "suspended")
-	c.with(exported).eventually("which is suspended", "apply", "-f", "-")
+	c.with(exported).eventually("cannot reconcile cluster "+cluster, "apply", "-f", "-")
 }
 
 func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 	t.Parallel()
-	c := newCLI(t, "--limit", "max_queues=2")
-	c.ok("queues", "configure", "jobs", "--unordered")
+	c := newCLI(t)
 	const fresh = "slug: new-$, tenant: $, plan: free, "
 	for entry, want := range map[string]string{
 		"slug: new-$": "needs the field tenant",
-		"slug: new-$, tenant: nobody, plan: free":                      "tenant not found",
-		fresh + "cell: mars":                                           "no active cell mars",
-		fresh + "overrides: {max_qeues: 1}":                            "overrides.max_qeues: unknown limit",
-		fresh + "queues: [{name: q, retentionSeconds: 8d}]":            "exceeds the plan's 7d",
-		"slug: $, plan: gold":                                          "neither in the file nor on the server",
-		"slug: $, tenant: demo":                                        "cannot be changed",
-		"slug: $, modes: {mgs: off}":                                   "modes.mgs",
-		"slug: $, queues: [{name: a}, {name: b}]":                      "allows only 2 queues",
-		"slug: $, queues: [{name: a}, {name: a}]":                      "defined twice",
-		"slug: $, queues: [{name: a, ttl: 1h}]":                        `unknown field "ttl"`,
-		"slug: $, queues: [{name: “a”}]":                               "curly quote",
-		"slug: $, queues: [{name: a, leaseTime: 0}]":                   "leaseTime must be 1",
-		"slug: $, queues: [{name: a, retryLimit: }]":                   "has no value",
-		"slug: $, queues: [{name: a, maxBatch: 2}]":                    "need unordered",
-		"slug: $, queues: [{name: a, rateLimit: 1/s}]":                 "rateLimit: needs unordered",
-		"slug: $, queues: [{name: jobs, rateLimit: 10}]":               `such as "10/s"`,
-		"slug: $, queues: [{name: a, minPopWaitTime: 2m}]":             "turns 2m into 1m",
-		"slug: $, queues: [{name: jobs, unordered: false}]":            "cannot be turned off",
-		"slug: $, unbounded_retention: refuse, queues: [{name: a}]":    "the plan requires one",
-		"slug: $, schedules: [{name: s, cron: 61 * * * *}]":            "invalid minute",
-		"slug: $, schedules: [{name: s, payload: {zip: 01234}}]":       "not a JSON number",
-		"slug: $, schedules: [{name: s, payload: '{}'}]":               "a string that contains JSON",
-		"slug: $, schedules: [{name: s, payload: !env [HOME]}]":        "tag !env is not supported",
-		"slug: $, keys: [{name: k, secret: qk_live_x}]":                `unknown field "secret"`,
-		"slug: $, keys: [{name: k, only: {produce: [a b]}}]":           "looks like several entries",
-		"slug: $, keys: [{name: k, scopes: [admin], only: {kv: [a]}}]": "cannot be combined with admin",
-		"slug: $, keys: [{name: tests, scopes: [read]}]":               "cannot be changed",
+		"slug: new-$, tenant: nobody, plan: free":                            "tenant not found",
+		fresh + "cell: mars":                                                 "no active cell mars",
+		fresh + "overrides: {max_qeues: 1}":                                  "overrides.max_qeues: unknown limit",
+		fresh + "queues: [{name: q, retentionSeconds: 8d}]":                  "exceeds the plan's 7d",
+		"slug: $, tenant: $, plan: gold":                                     "neither in the file nor on the server",
+		"slug: $, " + onPro + "modes: {mgs: off}":                            "modes.mgs",
+		fresh + "overrides: {max_queues: 1}, queues: [{name: a}, {name: b}]": "allows only 1 queues",
+		"slug: $, queues: [{name: a}, {name: a}]":                            "defined twice",
+		"slug: $, queues: [{name: a, ttl: 1h}]":                              `unknown field "ttl"`,
+		"slug: $, queues: [{name: “a”}]":                                     "curly quote",
+		"slug: $, queues: [{name: a, leaseTime: 0}]":                         "leaseTime must be 1",
+		"slug: $, queues: [{name: a, retryLimit: }]":                         "has no value",
+		"slug: $, queues: [{name: a, maxBatch: 2}]":                          "need unordered",
+		"slug: $, queues: [{name: a, rateLimit: 1/s}]":                       "rateLimit: needs unordered",
+		"slug: $, queues: [{name: jobs, rateLimit: 10}]":                     `such as "10/s"`,
+		"slug: $, queues: [{name: a, minPopWaitTime: 2m}]":                   "turns 2m into 1m",
+		fresh + "unbounded_retention: refuse, queues: [{name: a}]":           "the plan requires one",
+		"slug: $, schedules: [{name: s, cron: 61 * * * *}]":                  "invalid minute",
+		"slug: $, schedules: [{name: s, payload: {zip: 01234}}]":             "not a JSON number",
+		"slug: $, schedules: [{name: s, payload: '{}'}]":                     "a string that contains JSON",
+		"slug: $, schedules: [{name: s, payload: !env [HOME]}]":              "tag !env is not supported",
+		"slug: $, keys: [{name: k, secret: qk_live_x}]":                      `unknown field "secret"`,
+		"slug: $, keys: [{name: k, only: {produce: [a b]}}]":                 "looks like several entries",
+		"slug: $, keys: [{name: k, scopes: [admin], only: {kv: [a]}}]":       "cannot be combined with admin",
 	} {
 		_, stderr, status := c.config("plans: [{code: $}]\nclusters:\n- {"+entry+"}").run("apply", "-f", "-", "--yes")
 		if status != exitFailure || !strings.Contains(stderr, "-: line 3: ") || !strings.Contains(stderr, want) || strings.Contains(stderr, "qk_") {
@@ -150,18 +157,95 @@ func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 	c.config("clusters:\n- schedules:\n  - cron: */5 * * * *").fails("in quotes", "apply", "-f", "-")
 	c.config("plans: [{code: $}]").fails("is a directory", "apply", "-f", "-", "--secrets-file", t.TempDir())
 	c.fails("not found", "plans", "export", c.cluster)
+
+	// The state of the server is no mistake in the file, so these fail only their object.
+	c.part("tenant: demo, plan: pro").exits(exitFailure, "apply -f -", "line 1: cluster $: tenant: the cluster belongs to $")
+	c.part("keys: [{name: tests, scopes: [read]}]").exits(exitFailure, "apply -f -", "line 1: key tests: scopes:", "cannot be changed")
 }
 
-func TestApplyChangesARateLimitOnlyIfTheFileNamesIt(t *testing.T) {
+func TestApplyPrintsNoSecretWithoutATerminal(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	file := c.part("queues: [{name: q}], keys: [{name: web, scopes: [produce]}]")
+	file.exits(exitFailure, "apply -f - --yes", "secret of key $/web", "--secrets-file")
+	file.exits(exitFailure, "apply -f - --json", "--secrets-file")
+	file.exits(exitDiffers, "diff -f -", "+ queue $/q", "+ key $/web")
+	file.converges()
+	file.exits(0, "apply -f -", "No changes.")
+}
+
+func TestApplyRefusesAFileThatOmitsAValueWhichIsSet(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	const file = `tenants: [{slug: $%s}]
+clusters:
+  - {slug: $, tenant: $, plan: pro%s, ignore_unlisted: [keys],
+     queues: [{name: a.b%s}],
+     schedules: [{name: s, queue: a.b, cron: "@yearly", payload: 1%s}],
+     keys: [{name: k, scopes: [produce]%s}]}`
+	first := fmt.Sprintf(file, "", "", "", "", "")
+	c.config(first).converges()
+	c.config(fmt.Sprintf(file, ", name: Acme", ", spread: 2", ", retentionSeconds: 1h, encryptionEnabled: true", ", paused: true",
+		", only: {produce: [a]}")).converges("--yes")
+
+	withPlan := c.config(first + "\nplans: [{code: $}]")
+	for _, command := range []string{"diff -f -", "apply -f - --yes"} {
+		withPlan.exits(exitFailure, command, "line 1: tenant $: omits name: Acme", "line 3: cluster $: omits spread: 2",
+			"line 4: queue a.b: omits encryptionEnabled: true, retentionSeconds: 1h", "line 5: schedule s: omits paused: true",
+			`line 6: key k: omits only: {"produce":["a"]}`, "'exact: true'")
+	}
+	c.fails("not found", "plans", "export", c.cluster)
+	c.config(exactHeader + first).converges("--yes")
+	c.prints("retentionSeconds 0", "queues", "get", "a.b")
+}
+
+func TestApplyFailsWhileARevertedScheduleOrKeyExists(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	file := func(lists string) *cli { return c.config("clusters: [{slug: $, " + lists + "}]") }
+	const (
+		queue = "queues: [{name: q}]"
+		keys  = ", keys: [{name: tests, scopes: [produce, consume, read, admin]}"
+	)
+	file(`queues: [{name: q}, {name: r}], schedules: [{name: s, queue: q, cron: "@yearly", payload: 1}]` +
+		keys + ", {name: web, scopes: [read]}]").converges()
+	file(queue+keys+"]").exits(exitFailure, "apply -f -", "? queue $/r", "cannot reconcile schedule $/s, key $/web")
+	c.ok("schedules", "delete", "s", "--yes")
+	file(queue).exits(exitDiffers, "diff -f -", "? queue $/r")
+	file(queue).exits(0, "apply -f -", "? queue $/r")
+	c.ok("queues", "get", "r")
+}
+
+// The period of each queue is stored, but switched off.
+func TestSettingARetentionPeriodActivatesNoOther(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	for _, queue := range []string{"flag", "file"} {
+		c.post("/api/v1/configure", `{"queue": "`+queue+`", "options": {"retentionSeconds": 1}}`)
+		c.prints("retentionSeconds 0", "queues", "get", queue)
+	}
+	for _, options := range []string{"", ", retentionEnabled: true", ", retentionEnabled: false, retentionSeconds: 1s"} {
+		c.part("queues: [{name: file"+options+"}]").exits(0, "diff -f -", "No changes.")
+	}
+	c.part("queues: [{name: file, retentionSeconds: 1s}]").exits(exitDiffers, "diff -f -", "deletes messages by retentionSeconds 1s")
+
+	c.ok("queues", "configure", "flag", "--completed-retention", "1h")
+	c.part("queues: [{name: file, completedRetentionSeconds: 1h}]").converges("--yes")
+	for _, queue := range []string{"flag", "file"} {
+		c.prints("completedRetentionSeconds 3600", "queues", "get", queue)
+		c.prints("retentionEnabled true retentionSeconds 0", "queues", "get", queue)
+	}
+}
+
+func TestApplyChangesARateLimit(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	c.part("queues: [{name: q, unordered: true}]").converges()
 	unlimited := c.with(c.ok("export", "--cluster", c.cluster))
-	c.part("queues: [{name: q, rateLimit: 10/s}]").prints(`rateLimit "" -> 10/s`, "apply", "-f", "-")
-	c.part("queues: [{name: q, unordered: true, maxLeases: 2}]").converges()
+	c.part("queues: [{name: q, unordered: true, rateLimit: 10/s}]").prints(`rateLimit "" -> 10/s`, "apply", "-f", "-", "--yes")
 	c.prints("rateLimit 10/s", "queues", "get", "q")
-	c.part("queues: [{name: q, rateLimit: 10/second}]").prints("No changes", "apply", "-f", "-")
-	unlimited.prints(`rateLimit 10/s -> ""`, "apply", "-f", "-")
+	c.part("queues: [{name: q, unordered: true, rateLimit: 10/second}]").prints("No changes", "apply", "-f", "-")
+	unlimited.prints(`rateLimit 10/s -> ""`, "apply", "-f", "-", "--yes")
 	c.prints(`"rateLimit": ""`, "queues", "get", "q", "--json")
 }
 
@@ -177,11 +261,12 @@ func TestApplyGivesACompactTopicNoRetention(t *testing.T) {
 	if _, err := db.Exec(t.Context(), "UPDATE queen.queues SET cleanup_policy = 'compact' WHERE name = $1", c.cluster); err != nil {
 		t.Fatal(err)
 	}
-	c.part("overrides: {default_completed_retention_seconds: 1h, max_retention_seconds: 1d}, unbounded_retention: ceiling, queues: [{name: $, leaseTime: 7}]").converges("--yes")
+	c.part(onPro + "overrides: {default_completed_retention_seconds: 1h, max_retention_seconds: 1d}, " +
+		"unbounded_retention: ceiling, queues: [{name: $, leaseTime: 7}]").converges("--yes")
 	c.with(c.ok("export", "--cluster", c.cluster)).prints("No changes", "apply", "-f", "-")
 	c.prints("cleanupPolicy compact", "queues", "get", c.cluster)
 	for _, option := range []string{"retentionSeconds", "maxWaitTimeSeconds"} {
-		c.part("queues: [{name: $, "+option+": 1h}]").fails("cleanup.policy=compact", "apply", "-f", "-")
+		c.part("queues: [{name: $, leaseTime: 7, "+option+": 1h}]").exits(exitFailure, "apply -f -", "cleanup.policy=compact")
 	}
 }
 
@@ -200,51 +285,55 @@ func TestApplyFindsBlockedOptionsFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := func(queue string) *cli {
-		return c.part("queues: [{name: first}, {name: " + queue + ", encryptionEnabled: true,\n unordered: true}]")
+		return c.exactPart("queues: [{name: " + queue + ", encryptionEnabled: true,\n unordered: true}]")
 	}
-	file("prices").fails("line 2: queue prices: unordered: does not work with conflation", "apply", "-f", "-", "--yes")
-	file("sales").fails("line 2: queue sales: unordered: does not work with streams", "apply", "-f", "-", "--yes")
-	c.fails("not found", "queues", "get", "first")
+	file("prices").exits(exitFailure, "apply -f - --yes", "line 4: queue prices: unordered: does not work with conflation")
+	file("sales").exits(exitFailure, "apply -f - --yes", "line 4: queue sales: unordered: does not work with streams")
+	c.prints("encryptionEnabled false", "queues", "get", "prices")
 	if _, err := sdk.DeleteStream(t.Context(), "totals"); err != nil {
 		t.Fatal(err)
 	}
-	file("sales").converges("--yes")
+	file("sales").ok("apply", "-f", "-", "--yes")
+	c.prints("unordered true", "queues", "get", "sales")
 }
 
 func TestApplyNeedsConsent(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	c.ok("push", "orders", "12345")
-	c.part("cors_origins: [https://a.example], overrides: {max_queues: 9}, keys: [{name: k, scopes: [produce], only: {produce: [a]}}]").converges()
-	c.part("keys: [{name: k, only: {produce: [a, b]}}], queues: [{name: logs, retentionSeconds: 1d}]").converges()
-	c.part("queues: [{name: logs, retentionSeconds: 2d, retryLimit: 2, namespace: ops, task: audit}]").converges()
-	c.config("plans: [{code: $, limits: {max_payload_bytes: 4}}]\nclusters: [{slug: $, plan: $}]").
+	const key, origin = "keys: [{name: k, scopes: [produce], ", "cors_origins: [https://a.example], "
+	c.part(onPro + origin + "overrides: {max_queues: 9}, " + key + "only: {produce: [a, b]}}]").converges("--yes")
+	c.part("queues: [{name: logs, retentionSeconds: 1d, retryLimit: 2, namespace: ops, task: audit}]").converges()
+	c.part("queues: [{name: logs, retentionSeconds: 2d, retryLimit: 3, namespace: ops, task: audit}]").converges()
+	c.config(exactHeader+"plans: [{code: $, limits: {max_payload_bytes: 4}}]\nclusters: [{slug: $, tenant: $, plan: $}]").
 		prints("Needs consent: restricts cluster "+c.cluster+" by payload", "diff", "-f", "-", "--exit-code=false")
+	const logs = "queues: [{name: logs, retentionSeconds: 1h, deadLetterQueue: false, retryLimit: 0, "
 	for _, step := range [][2]string{
-		{"queues: [{name: logs, retentionSeconds: 1h}]", "deletes messages by retentionSeconds 1h (0 at once"},
-		{"queues: [{name: logs, deadLetterQueue: false}]", "drops messages"},
-		{"queues: [{name: logs, retryLimit: 0}]", "after fewer retries"},
-		{"queues: [{name: logs, namespace: dev}]", "consumers of the namespace ops"},
-		{"queues: [{name: logs, task: ''}]", "consumers of the task audit"},
-		{"queues: [{name: logs, unordered: true}]", "cannot be undone"},
-		{"unbounded_retention: ceiling, queues: [{name: orders, retryLimit: 1}]", "deletes messages by retentionSeconds 30d"},
-		{"keys: [{name: k, only: {produce: [b]}}]", `may not produce to "a"`},
-		{"keys: [{name: k, only: unrestricted, limits: {max_req_per_sec: 1}}]", "has a max_req_per_sec of 1"},
-		{"keys: [{name: k, limits: {}}]", "removes limits.max_req_per_sec"},
-		{"cors_origins: []", "refuses web pages"},
-		{"overrides: {}", "removes overrides.max_queues"},
-		{"overrides: {max_payload_bytes: 4}", "by payload"},
-		{"plan: free", "the feature streams"},
+		{"queues: [{name: logs, retentionSeconds: 1h, namespace: ops, task: audit}]", "deletes messages by retentionSeconds 1h (0 at once"},
+		{"queues: [{name: logs, retentionSeconds: 1h, namespace: ops, task: audit, deadLetterQueue: false}]", "drops messages"},
+		{logs + "namespace: ops, task: audit}]", "after fewer retries"},
+		{logs + "namespace: dev, task: audit}]", "consumers of the namespace ops"},
+		{logs + "namespace: dev, task: ''}]", "consumers of the task audit"},
+		{logs + "namespace: dev, unordered: true}]", "cannot be undone"},
+		{key + "only: {produce: [b]}}]", `may not produce to "a"`},
+		{key + "only: unrestricted, limits: {max_req_per_sec: 1}}]", "has a max_req_per_sec of 1"},
+		{key + "limits: {}}]", "removes limits.max_req_per_sec"},
+		{onPro + "cors_origins: [], overrides: {max_queues: 9}", "refuses web pages"},
+		{onPro + "overrides: {}", "removes overrides.max_queues"},
+		{onPro + "overrides: {max_payload_bytes: 4}", "by payload"},
+		{"tenant: $, plan: free, overrides: {max_payload_bytes: 4}", "the feature streams"},
 	} {
 		c.part(step[0]).fails(step[1], "apply", "-f", "-")
 		c.part(step[0]).converges("--yes")
 	}
+	c.exactPart(onPro+"unbounded_retention: ceiling, queues: [{name: orders}]").
+		exits(exitFailure, "apply -f -", "Needs consent: deletes messages by retentionSeconds 30d")
 }
 
 func TestOmittedFeaturesAndSeveralPlanFiles(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	c.config("plans: [{code: $, features: {kv: true}}]\nclusters: [{slug: $, plan: $}]").converges("--yes")
+	c.config("plans: [{code: $, features: {kv: true}}]\nclusters: [{slug: $, tenant: $, plan: $}]").converges("--yes")
 	bare, loss := c.config("plans: [{code: $}]"), "switches off kv, so such requests get 403 on "+c.cluster
 	bare.fails(loss, "apply", "-f", "-")
 	other := c.file("plans: [{code: other-" + c.cluster + "}]")
@@ -258,8 +347,8 @@ func TestOmittedModesAreWarnedOf(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	for command, want := range map[string]int{"plans diff": 0, "diff": 3, "plans apply": 0, "apply": 0} {
-		c.config("plans: [{code: $, modes: {msgs: shadow, req: shadow}}]\nclusters: [{slug: $, plan: $}]").converges("--yes")
-		_, stderr, status := c.config("plans: [{code: $, modes: {req: enforce}}]").run(append(strings.Fields(command), "-f", "-")...)
+		c.config("plans: [{code: $, modes: {msgs: shadow, req: shadow}}]\nclusters: [{slug: $, tenant: $, plan: $}]").converges("--yes")
+		_, stderr, status := c.config("plans: [{code: $, modes: {req: enforce}}]").run(append(strings.Fields(command), "-f", "-", "-y")...)
 		if status != want || !contains(stderr, "enforces the limit msgs on "+c.cluster) || contains(stderr, "the limit req") {
 			t.Errorf("%s: status %d: %s", command, status, stderr)
 		}
@@ -271,7 +360,7 @@ func TestTenantAppliesItsPartWithinTheRequestRate(t *testing.T) {
 	c := newCLI(t)
 	c.ok("clusters", "update", c.cluster, "--plan", "free", "--limit", "req_burst=2") // as if applications had spent the rest
 	ci := c.asTenant("--scopes", "admin,keys,produce,read:payload")
-	platform := c.file("clusters: [{slug: " + c.cluster + ", plan: pro}]")
+	platform := c.file("clusters: [{slug: " + c.cluster + ", tenant: " + c.cluster + ", plan: pro}]")
 	team := ci.part(`queues: [{name: a}, {name: b}], schedules: [{name: s, queue: a, cron: "@yearly", payload: 1}], keys: [{name: web, scopes: [produce]}]`)
 	team.fails("needs an operator key", "apply", "-f", "-", "-f", platform)
 	ci.with("clusters: [{slug: demo, queues: [{name: a}]}]").fails("needs an operator key", "apply", "-f", "-", "--cluster", "demo")
@@ -285,6 +374,9 @@ func TestTenantAppliesItsPartWithinTheRequestRate(t *testing.T) {
 	}
 	team.prints("No changes.", "diff", "-f", "-")
 	ci.with(ci.ok("export")).prints("No changes.", "apply", "-f", "-")
+	if changes := ci.config("clusters: [{slug: $, keys: [{name: web, scopes: [produce]}]}]").changes(); len(changes) != 1 {
+		t.Errorf("want only the harness's key as unlisted, and not the pipeline's own, got %v", changes)
+	}
 	c.prints("free", "clusters", "get", c.cluster)
 
 	web := decode[[]wire.APIKey](ci, "keys", "list", c.cluster, "--search", "web")[0].PublicID
@@ -293,7 +385,8 @@ func TestTenantAppliesItsPartWithinTheRequestRate(t *testing.T) {
 	if key := decode[wire.APIKey](ci, "keys", "restrict", c.cluster, web, "--unrestricted"); key.Only != nil {
 		t.Errorf("the key is still restricted to %+v", key.Only)
 	}
-	ci.part("keys: [{name: ci, limits: {max_msgs_per_sec: 1}}, {name: unlimited, scopes: [produce]}]").converges("--yes")
+	ci.part("keys: [{name: ci, scopes: [admin, keys, produce, 'read:payload'], limits: {max_msgs_per_sec: 1}}, " +
+		"{name: unlimited, scopes: [produce]}]").converges("--yes")
 }
 
 func TestInterruptedApplyContinues(t *testing.T) {

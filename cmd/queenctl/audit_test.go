@@ -12,7 +12,7 @@ import (
 func TestAnAPIKeyCollectsTheAuditLogAndReadsReports(t *testing.T) {
 	t.Parallel()
 	op, c := newCLI(t), offlineCLI(t)
-	op.ok("apply", "-f", op.file("clusters: [{slug: "+op.cluster+", keys: [{name: reports, scopes: [audit, audit:tenant, usage, billing]}]}]"))
+	op.part("keys: [{name: reports, scopes: [audit, audit:tenant, usage, billing]}]").converges()
 	op.prints("reports active audit,audit:tenant,billing,usage", "keys", "list", op.cluster)
 	c.env["QUEENCTL_URL"] = stack.Shared(t).Up.Credentials.GatewayURL
 	c.env["QUEENCTL_KEY"] = op.ok("keys", "create", op.cluster, "collector", "--scopes", "audit,usage,billing")

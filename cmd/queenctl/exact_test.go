@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"slices"
@@ -35,12 +36,10 @@ func TestRevertingAnExactFileRevertsTheServer(t *testing.T) {
 	const plain = "queues: [{name: q}]"
 	c.exactPart(`queues: [{name: q, retentionSeconds: 2s}], schedules: [{name: s, queue: q, cron: "@yearly", payload: 1}]`).converges()
 
-	c.part(plain).exits(0, "diff -f -", "No changes.", "with 'exact: true', queue $/q would get retentionEnabled false instead of true, retentionSeconds 0 instead of 2s")
-	c.part("schedules: []").exits(0, "diff -f -", "No changes.", "the unlisted schedules of $ would count as drift")
 	reverted := c.exactPart(plain)
 	reverted.exits(exitDiffers, "diff -f -", "retentionSeconds 2s -> 0", "? schedule $/s Not in the file")
 	reverted.exits(exitFailure, "apply -f -", "pass --yes")
-	reverted.exits(0, "apply -f - --yes", "Applied 1 change.")
+	reverted.exits(exitFailure, "apply -f - --yes", "Applied 1 change.", "cannot reconcile schedule $/s")
 	c.prints("0 0 1 1 *", "schedules", "get", "s")
 	if left := c.config(exactHeader + "clusters: [{slug: $, " + plain + "}]").changes(); len(left) != 2 || !left[0].Unlisted || left[1].Name != "tests" || left[1].PublicID == "" {
 		t.Errorf("want the schedule and the key as unlisted, got %+v", left)
@@ -62,18 +61,21 @@ func TestExactDefaultsAreThoseOfAPush(t *testing.T) {
 		"overrides: {default_completed_retention_seconds: 90d}, unbounded_retention: ceiling",
 	} {
 		c := newCLI(t)
-		c.part(settings).converges("--yes")
+		c.part(onPro + settings).converges("--yes")
 		for _, name := range []string{"billing.a", "plain", "x.y.z", ".odd"} {
 			c.ok("push", name, "1")
 		}
 		c.exactPart("queues: [{name: billing.a}, {name: plain}, {name: x.y.z}, {name: .odd}]").exits(0, "diff -f -", "No changes.")
-		c.part("queues: [{name: billing.c}]").exits(exitDiffers, "diff -f -", `namespace billing instead of "", task c instead of "", leaseTime 1m instead of 5m.`)
 		c.exactPart("queues: [{name: billing.b}]").ok("apply", "-f", "-")
 		c.prints("queues: - name: .odd - name: billing.a - name: billing.b - name: plain - name: x.y.z keys:", "export", "--exact", "--cluster", c.cluster)
+
+		// Any other file has the defaults of /configure.
+		c.part("queues: [{name: billing.c}]").converges()
+		c.prints("name: billing.c namespace: \"\" task: \"\" leaseTime: 5m", "export", "--exact", "--cluster", c.cluster)
 	}
 }
 
-func TestExactFilesNeedConsentUnlessHarmless(t *testing.T) {
+func TestChangesNeedConsentUnlessHarmless(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	const (
@@ -99,11 +101,7 @@ func TestExactFilesNeedConsentUnlessHarmless(t *testing.T) {
 		"plans: [{code: $}]":                       "changes modes.msgs",
 		"tenants: [{slug: $, external_id: cus_1}]": "changes external_id",
 	} {
-		c.config(exactHeader+file).exits(exitFailure, "apply -f -", "Needs consent: "+reason, "pass --yes")
-		c.config(file).exits(exitDiffers, "diff -f -", "would need consent, since it "+reason)
-		if risks := c.config(file).changes()[0].Risks; risks != nil {
-			t.Errorf("%s: a file that is not exact needs consent: %q", file, risks)
-		}
+		c.config(exactHeader+file).exits(exitFailure, "apply -f - --secrets-file "+c.secretsFile(), "Needs consent: "+reason, "pass --yes")
 	}
 	c.exactPart("tenant: $, plan: pro, overrides: {max_req_per_sec: 0}").exits(exitFailure, "apply -f -", "pass --yes")
 }
@@ -121,7 +119,6 @@ func TestOneClustersTroubleLeavesTheOthers(t *testing.T) {
 		"- {slug: " + healthy.cluster + ", queues: [{name: q}]}\n"
 	created := "+ queue " + healthy.cluster + "/q"
 
-	c.config(file).exits(exitFailure, "apply -f - --yes", "cannot be turned off", "several keys have this name", "which is paused", created)
 	c.config(exactHeader+file+"- {slug: new-$, tenant: $, plan: gold}").exits(exitFailure, "apply -f - --yes", "neither in the file nor on the server")
 	healthy.prints("[]", "queues", "list", "--json")
 
@@ -136,7 +133,7 @@ func TestOneClustersTroubleLeavesTheOthers(t *testing.T) {
 	c.ok("clusters", "set-status", paused.cluster, "export_only")
 	paused.eventually("NAME", "queues", "list")
 	c.config(exactHeader+"clusters:\n- {slug: "+paused.cluster+", queues: [{name: q}], keys: [{name: k, scopes: [read]}]}\n- {slug: "+healthy.cluster+", queues: [{name: r}]}").
-		exits(exitFailure, "apply -f -", "export_only", "skipping the rest of its cluster", "Applied 1 change.")
+		exits(exitFailure, "apply -f - --secrets-file "+c.secretsFile(), "export_only", "skipping the rest of its cluster", "Applied 1 change.")
 }
 
 func TestAnObjectThatThePlanRefusesLeavesTheOthers(t *testing.T) {
@@ -183,7 +180,8 @@ func TestSimultaneousAppliesCreateOneKey(t *testing.T) {
 		return changes
 	}
 	apply := func(changes []*manifest.Change) error {
-		return manifest.Apply(context.Background(), changes, func(*manifest.Change) error { return nil })
+		err := manifest.Apply(context.Background(), changes, func(*manifest.Change) error { return nil })
+		return cmp.Or(err, manifest.Unresolved(changes, true))
 	}
 	first, same, other := compare("read"), compare("read"), compare("admin")
 	if err := apply(first); err != nil || apply(same) != nil || same[0].Secret != "" || apply(other) == nil {

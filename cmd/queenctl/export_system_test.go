@@ -43,7 +43,9 @@ func TestEveryExportAppliesToAnEmptyInstallation(t *testing.T) {
 	}
 	source := install(t)
 	source.with(outgrown).converges("--yes")
-	source.with("plans: [{code: small, unbounded_retention: ceiling, limits: {max_queues: 1, max_schedules: 0, max_retention_seconds: 1d}}]\nclusters: [{slug: downgraded, plan: small}]").ok("apply", "-f", "-", "--yes")
+	source.with("plans: [{code: small, unbounded_retention: ceiling, "+
+		"limits: {max_queues: 1, max_schedules: 0, max_retention_seconds: 1d}}]\n"+
+		"clusters: [{slug: downgraded, tenant: acme, plan: small, modes: {msgs: shadow}}]").ok("apply", "-f", "-", "--yes")
 	source.ok("keys", "create", "downgraded", "twin", "--scopes", "produce")
 	source.ok("clusters", "create", "large", "--tenant", "acme", "--plan", "dedicated-s", "--cell", "local")
 

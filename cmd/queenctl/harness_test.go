@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -141,6 +142,27 @@ func (c *cli) file(text string) string {
 		c.t.Fatal(err)
 	}
 	return path
+}
+
+// post sends a request that queenctl itself would not.
+func (c *cli) post(path, body string) {
+	c.t.Helper()
+	cluster, err := c.app(nil, nil, nil).target()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	req, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, cluster.URL+path, strings.NewReader(body))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	req.Header.Set("Authorization", "Bearer "+cluster.Key)
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	if err := resp.Body.Close(); err != nil || resp.StatusCode != http.StatusOK {
+		c.t.Fatalf("POST %s: %s, %v", path, resp.Status, err)
+	}
 }
 
 // consume pops n messages one by one, as an application would, and settles them with a status.

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/cmd/queenctl/internal/manifest"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
@@ -78,7 +79,7 @@ func (a *app) getQueue(ctx context.Context, c *client.Client, args []string) err
 // describeOptions returns queue options under their HTTP API names, which wire.QueueOptions has no tags for.
 func describeOptions(o wire.QueueOptions) (map[string]any, []row) {
 	options, acronyms := map[string]any{}, strings.NewReplacer("TTL", "ttl", "DLQ", "dlq")
-	for field, value := range reflect.ValueOf(o).Fields() {
+	for field, value := range reflect.ValueOf(manifest.InEffect(o)).Fields() {
 		name := acronyms.Replace(field.Name)
 		options[strings.ToLower(name[:1])+name[1:]] = value.Interface()
 	}

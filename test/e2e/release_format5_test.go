@@ -161,7 +161,11 @@ func wantForFile(t *testing.T, queenctl func(...string) string, command, text, w
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "configuration.yaml")
 	noError(t, os.WriteFile(file, []byte(text), 0o600))
-	if out := queenctl(command, "-f", file); !strings.Contains(out, want) {
+	args := []string{command, "-f", file}
+	if command == "apply" {
+		args = append(args, "--secrets-file", file+".secrets")
+	}
+	if out := queenctl(args...); !strings.Contains(out, want) {
 		t.Fatalf("%s printed %q, want %q", command, out, want)
 	}
 }

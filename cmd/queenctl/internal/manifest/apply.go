@@ -18,7 +18,7 @@ const (
 	propagationPause = 250 * time.Millisecond
 )
 
-// Apply makes the changes in order, and calls done after each. If the server refuses a change of an exact file's tenant or
+// Apply makes the changes in order, and calls done after each. If the server refuses a change of a tenant or
 // cluster, Apply sets its Error, skips the rest of that cluster and continues. Any other error stops it.
 func Apply(ctx context.Context, changes []*Change, done func(*Change) error) error {
 	var settled time.Time
@@ -33,7 +33,7 @@ func Apply(ctx context.Context, changes []*Change, done func(*Change) error) err
 			continue
 		}
 		err := c.at.wrap("", c.apply(ctx, settled))
-		if err != nil && (!c.at.exact || c.Kind == "plan" || ctx.Err() != nil) {
+		if err != nil && (c.Kind == "plan" || ctx.Err() != nil) {
 			return fmt.Errorf("%w; %d of %d changes were applied, and the next apply continues from there", err, applied, len(changes))
 		}
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // Change is one difference between the server and a file. Apply creates or updates the object, unless Unlisted, Blocked or
-// Error is set. Only exact files get those three.
+// Error is set.
 type Change struct {
 	Kind    string            `json:"kind"`
 	Cluster string            `json:"cluster,omitempty"` // of a queue, schedule or key
@@ -29,9 +29,8 @@ type Change struct {
 	PublicID string `json:"public_id,omitempty"` // of a key that is unlisted, or that Apply has created
 	Secret   string `json:"secret,omitempty"`
 
-	at         source
-	exactRisks []string // need consent only in an exact file
-	write      func(context.Context) error
+	at    source
+	write func(context.Context) error
 }
 
 // String names the object, as in "queue acme/mail".
@@ -39,12 +38,11 @@ func (c *Change) String() string {
 	return c.Kind + " " + strings.TrimPrefix(c.Cluster+"/"+c.Name, "/")
 }
 
+// CreatesSecret reports whether Apply will set Secret.
+func (c *Change) CreatesSecret() bool { return c.Kind == keyKind.name && c.New }
+
 func (c *Change) riskf(format string, args ...any) {
 	c.Risks = append(c.Risks, fmt.Sprintf(format, args...))
-}
-
-func (c *Change) exactRiskf(format string, args ...any) {
-	c.exactRisks = append(c.exactRisks, fmt.Sprintf(format, args...))
 }
 
 // addPreview also asks for consent if the preview is incomplete, which its warnings say.
@@ -67,7 +65,7 @@ func riskOmitted[M ~map[string]V, V any](c *Change, field string, current, wante
 	}
 }
 
-// harmless lists the changes to an existing object that an exact file makes without consent, by kind and field.
+// harmless lists the changes to an existing object that need no consent, by kind and field.
 var harmless = map[string]func(from, to any) bool{
 	"plan.name":                       always,
 	"tenant.name":                     always,
@@ -96,7 +94,7 @@ func number(value any) int64 {
 	return n
 }
 
-// riskUnlessHarmless applies the rule of exact files, unless the change has a more specific reason for each field.
+// riskUnlessHarmless asks for consent, unless the change has a more specific reason for each field.
 func (c *Change) riskUnlessHarmless() {
 	var names []string
 	for _, f := range c.Fields {
@@ -104,16 +102,18 @@ func (c *Change) riskUnlessHarmless() {
 			names = append(names, f.Field)
 		}
 	}
-	if !c.New && len(names) > len(c.Risks)+len(c.exactRisks) {
-		c.exactRiskf("changes %s", strings.Join(names, ", "))
+	if !c.New && len(names) > len(c.Risks) {
+		c.riskf("changes %s", strings.Join(names, ", "))
 	}
 }
 
 // Unresolved returns an error if some objects could not be compared or saved, or, after an apply, if some were blocked.
+// An unlisted schedule or key counts as blocked, because it keeps firing or granting access.
 func Unresolved(changes []*Change, applied bool) error {
 	var names []string
 	for _, c := range changes {
-		if c.Error != "" || applied && c.Blocked != "" {
+		stillActive := c.Unlisted && (c.Kind == scheduleKind.name || c.Kind == keyKind.name)
+		if c.Error != "" || applied && (c.Blocked != "" || stillActive) {
 			names = append(names, c.String())
 		}
 	}

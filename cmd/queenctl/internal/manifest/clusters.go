@@ -47,7 +47,7 @@ func (s *Server) liveClusters(ctx context.Context) (map[string]wire.Cluster, err
 	all, err := control.Collect(s.Control.Clusters(ctx, largePages()))
 	live := map[string]wire.Cluster{}
 	for _, c := range all {
-		if stateOf(c) != "deleting" {
+		if c.Status != "deleting" && c.TenantStatus != "deleting" {
 			live[c.Slug] = c
 		}
 	}
@@ -125,7 +125,7 @@ func (d *differ) diffCluster(ctx context.Context, c *clusterSpec) (terms, error)
 	}
 
 	var patch wire.ClusterPatch
-	after := wire.Cluster{Status: cluster.Status, TenantStatus: cluster.TenantStatus}
+	var after wire.Cluster
 	if err := cmp.Or(changed.into(&patch), clusterValues(cluster).with(changed).into(&after)); err != nil {
 		return terms{}, c.wrap("", err)
 	}
@@ -173,7 +173,7 @@ func (d *differ) assessCluster(ctx context.Context, change *Change, patch wire.C
 func (d *differ) createCluster(ctx context.Context, c *clusterSpec) (terms, error) {
 	in, cluster := wire.ClusterCreate{Slug: c.name}, wire.Cluster{}
 	finalModes := c.beginRestore(nil)
-	if err := cmp.Or(c.require(true, clusterKind.required...), c.values.into(&in), c.values.into(&cluster)); err != nil {
+	if err := cmp.Or(c.require(), c.values.into(&in), c.values.into(&cluster)); err != nil {
 		return terms{}, err
 	}
 	if !d.newTenants[in.Tenant] {
@@ -184,7 +184,6 @@ func (d *differ) createCluster(ctx context.Context, c *clusterSpec) (terms, erro
 		if err != nil {
 			return terms{}, c.errorf("tenant", "%w", err)
 		}
-		cluster.TenantStatus = tenant.Status
 	}
 	plan, err := d.futurePlan(cluster.Plan, true)
 	if err != nil {

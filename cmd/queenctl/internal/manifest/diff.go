@@ -27,10 +27,8 @@ type Server struct {
 // differ is one run of Diff.
 type differ struct {
 	*Server
-	exact        bool // some file is exact
 	changes      []*Change
-	troubles     []error             // if no file is exact
-	warnings     []string            // where exact rules would differ
+	omissions    []error             // of the files that are not exact
 	changedPlans map[string]planSpec // as they will be
 	assigned     map[string]bool     // the plans that get another cluster
 	newTenants   map[string]bool
@@ -54,11 +52,13 @@ func trouble(err error) error {
 	return troubleError{err}
 }
 
-// Diff checks a file against the server, and returns the changes in the order in which they must be applied. If no file is
-// exact, a cluster's trouble is returned as an error, together with the changes of the others, which must not be applied.
+var errOmissions = errors.New("the values above are set on the server, and since 0.11.0 a file cannot leave them out: " +
+	"add them to the file, or put 'exact: true' at its top to reset them")
+
+// Diff checks a file against the server, and returns the changes in the order in which they must be applied.
 func (s *Server) Diff(ctx context.Context, f *File) ([]*Change, error) {
 	d := &differ{
-		Server: s, exact: f.exact, changes: []*Change{},
+		Server: s, changes: []*Change{},
 		changedPlans: map[string]planSpec{}, assigned: map[string]bool{}, newTenants: map[string]bool{},
 		plans:     sync.OnceValues(func() (map[string]wire.Plan, error) { return plansByCode(ctx, s.Control) }),
 		cells:     sync.OnceValues(func() ([]wire.Cell, error) { return control.Collect(s.Control.Cells(ctx, largePages())) }),
@@ -71,17 +71,13 @@ func (s *Server) Diff(ctx context.Context, f *File) ([]*Change, error) {
 	if err := cmp.Or(diff(ctx, f), ctx.Err()); err != nil {
 		return nil, err
 	}
-	d.printWarnings()
-	if d.troubles == nil {
-		return d.changes, nil
+	for _, err := range d.omissions {
+		s.Notef("%v", err)
 	}
-	for _, err := range d.troubles[1:] {
-		s.Notef("Error: %v", err)
+	if d.omissions != nil {
+		return nil, errOmissions
 	}
-	if len(d.changes) > 0 {
-		d.Notef("Warning: apply makes none of the changes while there is an error. With 'exact: true' it would.")
-	}
-	return d.changes, d.troubles[0]
+	return d.changes, nil
 }
 
 func (d *differ) asOperator(ctx context.Context, f *File) error {
@@ -123,23 +119,15 @@ func (d *differ) asTenant(ctx context.Context, f *File) error {
 
 // contain records the trouble of a tenant or cluster, so that the comparison can continue. It returns any other error.
 func (d *differ) contain(e *entry, err error) error {
-	switch _, contained := errors.AsType[troubleError](err); {
-	case !contained:
+	if _, contained := errors.AsType[troubleError](err); !contained {
 		return err
-	case d.exact:
-		d.changes = append(d.changes, &Change{Kind: e.kind.name, Name: e.name, Error: err.Error()})
-	default:
-		d.troubles = append(d.troubles, err)
 	}
+	d.changes = append(d.changes, &Change{Kind: e.kind.name, Name: e.name, Error: err.Error()})
 	return nil
 }
 
 // block reports a difference that no apply can remove.
 func (d *differ) block(c *Change, reason error) {
-	if !d.exact {
-		d.troubles = append(d.troubles, reason)
-		return
-	}
 	c.Blocked, d.changes = reason.Error(), append(d.changes, c)
 }
 
@@ -162,20 +150,7 @@ func (s *Server) ownCluster(ctx context.Context) (wire.EffectiveLimits, error) {
 
 // diffContents puts queues before the schedules and keys that could otherwise create them with default options.
 func (d *differ) diffContents(ctx context.Context, c *clusterSpec, t terms) error {
-	var err error
-	switch skippable := d.APIKey == "" && !c.exact; {
-	case !c.needsQueueAPI():
-	case skippable && (closed(t.status) || t.status == "export_only"):
-		d.skip(c, t.status)
-	case skippable && t.allowsNoRequests():
-		d.skip(c, "allowed no requests")
-	default:
-		if err = d.diffQueuesAndSchedules(ctx, c, t); skippable && rateIsZero(err) {
-			err = nil
-			d.skip(c, "allowed no requests")
-		}
-	}
-	if err := d.contain(c.entry, err); err != nil {
+	if err := d.contain(c.entry, d.diffQueuesAndSchedules(ctx, c, t)); err != nil {
 		return err
 	}
 	if t.restoring {
@@ -184,13 +159,10 @@ func (d *differ) diffContents(ctx context.Context, c *clusterSpec, t terms) erro
 	return d.contain(c.entry, d.diffKeys(ctx, c, t))
 }
 
-// skip keeps the released result of a file that is not exact: a blocked cluster does not fail an operator's run.
-func (d *differ) skip(c *clusterSpec, state string) {
-	d.Notef("Warning: skipping the queues and schedules of cluster %s, which is %s.", c.name, state)
-	d.warnf("cluster %s would be compared, or fail the command", c.name)
-}
-
 func (d *differ) diffQueuesAndSchedules(ctx context.Context, c *clusterSpec, t terms) error {
+	if !c.needsQueueAPI() {
+		return nil
+	}
 	api, err := d.Queues(c.name)
 	if err != nil {
 		return c.wrap("", err)
@@ -214,51 +186,29 @@ func (c *clusterSpec) lists(k *kind) bool {
 	return listed || c.complete.has(k.plural())
 }
 
-// closed reports whether a cluster in this state refuses even reads.
-func closed(state string) bool { return state == "paused" || state == "suspended" }
-
 // add appends a change, and decides whether it needs consent.
 func (d *differ) add(c *Change, write func(context.Context) error) {
-	if c.riskUnlessHarmless(); c.at.exact {
-		c.Risks = append(c.Risks, c.exactRisks...)
-	} else if c.Risks == nil && c.exactRisks != nil {
-		d.warnf("%s would need consent, since it %s", c, strings.Join(c.exactRisks, " and "))
-	}
+	c.riskUnlessHarmless()
 	c.write, d.changes = write, append(d.changes, c)
 }
 
-// compare is entry.compare, after it has dealt with the omitted fields whose defaults differ from base. An exact entry gets
-// those defaults, and any other a warning. base is current, or for a new object what the server would store by itself.
+// compare is entry.compare, after it has dealt with the omitted fields whose defaults differ from base. An entry gets those
+// defaults if it is exact or new, and is refused otherwise. base is current, or for a new object what the server would store by itself.
 func (d *differ) compare(e *entry, current, base, defaults values) (_ *Change, changed values) {
 	omitted := entry{source: e.source, kind: e.kind, cluster: e.cluster, name: e.name, values: maps.Clone(defaults)}
 	maps.DeleteFunc(omitted.values, func(name string, _ any) bool { return e.values[name] != nil })
 	switch change, differing := omitted.compare(base); {
 	case change == nil || base == nil:
-	case e.exact:
+	case e.exact || current == nil:
 		e.values = e.values.with(differing)
 	default:
 		var fields []string
 		for _, f := range change.Fields {
-			fields = append(fields, fmt.Sprintf("%s %s instead of %s", f.Field, cmp.Or(f.To, "none"), f.From))
+			fields = append(fields, f.Field+": "+f.From)
 		}
-		d.warnf("%s would get %s", change, strings.Join(fields, ", "))
+		d.omissions = append(d.omissions, e.errorf("", "omits %s", strings.Join(fields, ", ")))
 	}
 	return e.compare(current)
-}
-
-// warnf says what would be different if the file were exact.
-func (d *differ) warnf(format string, args ...any) {
-	d.warnings = append(d.warnings, fmt.Sprintf(format, args...))
-}
-
-func (d *differ) printWarnings() {
-	const shown = 20
-	for _, warning := range d.warnings[:min(shown, len(d.warnings))] {
-		d.Notef("Warning: with 'exact: true', %s.", warning)
-	}
-	if len(d.warnings) > shown {
-		d.Notef("Warning: 'exact: true' would make %d more differences.", len(d.warnings)-shown)
-	}
 }
 
 // status returns the HTTP status of an error of either API, or 0.

@@ -18,7 +18,7 @@ type source struct {
 	file  string
 	node  *yaml.Node
 	label string // such as "queue mail"
-	exact bool   // the file has exact: true
+	exact bool   // the file has exact: true, so it may reset the values that it omits
 }
 
 // child returns the place of an object within s.
@@ -150,16 +150,11 @@ func findUnknown[V any](given map[string]V, known []string) (name string, _ erro
 	return "", nil
 }
 
-// require checks that an entry has the fields that have no default. An exact entry always needs them, and any other only to
-// create the object.
-func (e *entry) require(isNew bool, names ...string) error {
-	for _, name := range names {
-		switch {
-		case e.values[name] != nil:
-		case isNew:
-			return e.errorf("", "does not exist, and creating it needs the field %s", name)
-		case e.exact:
-			return e.errorf("", "needs the field %s, since the file is exact", name)
+// require checks that an entry has the fields that have no default.
+func (e *entry) require() error {
+	for _, name := range e.kind.required {
+		if e.values[name] == nil {
+			return e.errorf("", "needs the field %s", name)
 		}
 	}
 	return nil

@@ -21,7 +21,7 @@ type Document struct {
 	Tenants  []object   `yaml:"tenants,omitempty" json:"tenants,omitempty"`
 	Clusters []object   `yaml:"clusters,omitempty" json:"clusters,omitempty"`
 
-	// Incomplete is set if an exact export lacks some lists because of an error.
+	// Incomplete is set if the export lacks some lists because of an error.
 	Incomplete error `yaml:"-" json:"-"`
 }
 
@@ -32,7 +32,7 @@ type exporter struct {
 }
 
 // Export returns the configuration. With a cluster, or with an API key, it has only that cluster's queues, schedules and
-// keys. An exact export omits defaults. Any other names them, since its diff compares only what it names.
+// keys. An exact export omits defaults. Any other names them, so that it means the same under another plan.
 func (s *Server) Export(ctx context.Context, cluster string, exact bool) (*Document, error) {
 	x := &exporter{s, &Document{Exact: exact}}
 	if s.APIKey == "" && cluster == "" {
@@ -48,9 +48,7 @@ func (s *Server) Export(ctx context.Context, cluster string, exact bool) (*Docum
 	if err != nil {
 		return nil, err
 	}
-	t := currentTerms(own)
-	t.status = "" // a closed cluster fails such an export
-	contents, _, err := x.contents(ctx, own.Cluster, t)
+	contents, _, err := x.contents(ctx, own.Cluster, currentTerms(own))
 	x.Clusters = []object{clusterKind.object(own.Cluster, contents)}
 	return x.Document, err
 }
@@ -122,8 +120,6 @@ func (x *exporter) contents(ctx context.Context, cluster string, t terms) (_ val
 		switch {
 		case k == keyKind:
 			objects, err = x.keys(ctx, cluster)
-		case closed(t.status) && !x.Exact:
-			x.Notef("Warning: the export lacks the %s of cluster %s, which is %s.", k.plural(), cluster, t.status)
 		case k == queueKind:
 			queues, err = loadQueues(ctx, api)
 			objects = x.queues(queues, t)
@@ -137,7 +133,7 @@ func (x *exporter) contents(ctx context.Context, cluster string, t terms) (_ val
 				contents[k.plural()] = objects
 			}
 			continue
-		case !expected && (!x.Exact || ctx.Err() != nil):
+		case !expected && ctx.Err() != nil:
 			return nil, false, fmt.Errorf("%s of cluster %s: %w", k.plural(), cluster, err)
 		case !expected:
 			x.Incomplete = errors.New("the export is incomplete")
@@ -145,7 +141,7 @@ func (x *exporter) contents(ctx context.Context, cluster string, t terms) (_ val
 		x.Notef("Warning: the export lacks the %s of cluster %s: %v", k.plural(), cluster, err)
 		lacking = append(lacking, k.plural())
 	}
-	if x.Exact && lacking != nil {
+	if lacking != nil {
 		contents[ignoreUnlisted] = lacking
 	}
 	return contents, t.exceededBy(queues, len(schedules)), nil
@@ -156,7 +152,7 @@ func loadQueues(ctx context.Context, api *client.Client) (map[string]wire.QueueO
 	queues := map[string]wire.QueueOptions{}
 	for _, name := range names {
 		if q, err := api.Queue(ctx, name); err == nil {
-			queues[name] = q.Options
+			queues[name] = InEffect(q.Options)
 		} else if status(err) != http.StatusNotFound { // unless it was deleted meanwhile
 			return nil, err
 		}
@@ -174,9 +170,6 @@ func (x *exporter) queues(queues map[string]wire.QueueOptions, t terms) (objects
 			delete(v, "rateLimit")
 		}
 		defaults := queueValues(queueDefaults(name, o.Unordered, o.CleanupPolicy, t))
-		if impliesRetention(x.values(maps.Clone(v), defaults)) {
-			defaults["retentionEnabled"] = true
-		}
 		objects = append(objects, queueKind.object(name, x.values(v, defaults)))
 	}
 	return objects
@@ -193,22 +186,17 @@ func (x *exporter) schedules(ctx context.Context, api *client.Client) (objects [
 			continue
 		case err != nil:
 			return nil, err
-		case schedule.PayloadWithheld && x.Exact:
-			return nil, errWithheld
 		case schedule.PayloadWithheld:
-			x.Notef("Warning: the export lacks the payload of schedule %s; %v.", name, errWithheld)
+			return nil, errWithheld
 		}
 		v := scheduleValues(schedule)
-		if !schedule.Paused {
-			delete(v, "paused") // or the next apply would end a pause that somebody made during an incident
-		}
 		objects = append(objects, scheduleKind.object(name, x.values(v, scheduleDefaults())))
 	}
 	return objects, err
 }
 
 func (x *exporter) keys(ctx context.Context, cluster string) (objects []object, _ error) {
-	keys, err := x.loadKeys(ctx, cluster, x.Exact)
+	keys, err := x.loadKeys(ctx, cluster)
 	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
 		slices.SortFunc(keys.current[name], func(a, b wire.APIKey) int { return a.CreatedAt.Compare(b.CreatedAt) }) // as apply creates them
 		for _, k := range keys.current[name] {

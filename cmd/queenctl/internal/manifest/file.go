@@ -7,7 +7,6 @@ package manifest
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,7 +31,6 @@ type File struct {
 type clusterSpec struct {
 	*entry                      // the one with the cluster's own settings, if any
 	contents map[*kind][]*entry // has the kinds that a file lists, even if the list is empty
-	exact    bool               // some entry is exact
 	complete completeLists
 
 	blockedQueues []string // the queues that Diff has found it cannot create
@@ -45,9 +43,9 @@ type completeLists map[string]coverage
 type coverage int
 
 const (
-	omitted coverage = iota + 1 // an exact entry lacks the list, so it is empty
+	omitted coverage = iota + 1 // an entry lacks the list, so it is empty
 	ignored                     // ignore_unlisted names it
-	written                     // an exact entry has it, and does not ignore it
+	written                     // an entry has it, and does not ignore it
 )
 
 func (c completeLists) has(list string) bool { return c[list] == omitted || c[list] == written }
@@ -57,22 +55,19 @@ func (c *completeLists) add(at source, field func(name string) *yaml.Node, lists
 	var names []string
 	if n := field(ignoreUnlisted); n != nil {
 		var err error
-		if names, err = readList(resolve(n), oneOf(lists...)); !at.exact {
-			err = errors.New("needs 'exact: true' at the top of the file")
-		}
-		if err != nil {
+		if names, err = readList(resolve(n), oneOf(lists...)); err != nil {
 			return at.errorf(ignoreUnlisted, "%w", err)
 		}
 	}
 	for _, list := range lists {
-		level := omitted
+		var level coverage
 		switch {
-		case !at.exact:
-			continue
 		case slices.Contains(names, list):
 			level = ignored
 		case field(list) != nil:
 			level = written
+		case at.exact, list == "schedules" && field("queues") != nil: // or the revert of a first schedule would go unseen
+			level = omitted
 		}
 		*c = merged(*c, completeLists{list: max(level, (*c)[list])})
 	}
@@ -162,8 +157,8 @@ func (f *File) addDocument(at source, fields map[string]yaml.Node, plans []planS
 		return nil
 	}
 	complete := &f.complete
-	if !hasSettings && len(f.plans)+len(f.tenants) == before {
-		complete = new(completeLists) // a team's file says nothing about the rest of the service
+	if !at.exact || !hasSettings && len(f.plans)+len(f.tenants) == before {
+		complete = new(completeLists) // only an operator's exact file describes the whole service
 	}
 	return cmp.Or(err, complete.add(at, field, operatorLists...))
 }
@@ -192,7 +187,6 @@ func (f *File) addCluster(e *entry) error {
 		c = &clusterSpec{entry: e, contents: map[*kind][]*entry{}}
 		f.clusters = append(f.clusters, c)
 	}
-	c.exact = c.exact || e.exact
 	field := func(name string) *yaml.Node {
 		n, _ := e.values[name].(*yaml.Node)
 		return n
@@ -210,7 +204,7 @@ func (f *File) addCluster(e *entry) error {
 		items := c.contents[k]
 		err := k.each(e.source, list, func(item *entry) error {
 			item.cluster, items = e.name, append(items, item)
-			return cmp.Or(item.require(false, k.required...), f.define(item.id(), item.source))
+			return cmp.Or(item.require(), f.define(item.id(), item.source))
 		})
 		if err != nil {
 			return err
@@ -221,7 +215,7 @@ func (f *File) addCluster(e *entry) error {
 		return nil
 	}
 	c.entry = e
-	return cmp.Or(e.require(false, clusterKind.required...), f.define(e.id(), e.source))
+	return cmp.Or(e.require(), f.define(e.id(), e.source))
 }
 
 func (f *File) cluster(slug string) *clusterSpec {
@@ -238,7 +232,7 @@ func (f *File) Select(slug string) error {
 		return fmt.Errorf("the configuration has no cluster %q", slug)
 	}
 	c.values = nil
-	*f = File{clusters: []*clusterSpec{c}, exact: c.exact}
+	*f = File{clusters: []*clusterSpec{c}}
 	return nil
 }
 

@@ -9,9 +9,10 @@ import (
 func TestJSONAndAnchorsAreRead(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"\t{\"clusters\"\n\t:\t[{\"slug\": \"a\", \"schedules\": [{\"name\": \"s\", \"payload\": [\"\\ud83d\\ude00 \\/ \x7f\\\\\", 1.50]}]}]}": "[\"😀 / \x7f\\\\\",1.50]",
-		"x-defaults: &d {name: s, payload: {n: 1}}\nclusters: [{slug: a, schedules: [{<<: *d, queue: q}]}]":                                    `{"n":1}`,
-		"x-all: &all [{slug: a, schedules: [{name: s, payload: 2}]}]\nclusters: *all":                                                          "2",
+		"\t{\"clusters\"\n\t:\t[{\"slug\": \"a\", \"schedules\": [{\"name\": \"s\", \"queue\": \"q\", \"cron\": \"@daily\", " +
+			"\"payload\": [\"\\ud83d\\ude00 \\/ \x7f\\\\\", 1.50]}]}]}": "[\"😀 / \x7f\\\\\",1.50]",
+		"x-defaults: &d {name: s, cron: '@daily', payload: {n: 1}}\nclusters: [{slug: a, schedules: [{<<: *d, queue: q}]}]": `{"n":1}`,
+		"x-all: &all [{slug: a, schedules: [{name: s, queue: q, cron: '@daily', payload: 2}]}]\nclusters: *all":             "2",
 	} {
 		var f File
 		if err := f.Add("f", []byte(text)); err != nil {
@@ -52,12 +53,11 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		queues + "        task: 'open\n\n":                      "line 8: found unexpected end of stream",
 		queues + "        retryLimit: 3":                        `line 8: mapping key "retryLimit" already defined at line 7`,
 		queues + "        rateLimit: null":                      `line 8: queue r: rateLimit: has no value: write ""`,
-		queues + "    ignore_unlisted: [keys]":                  "line 8: cluster a: ignore_unlisted: needs 'exact: true'",
 		queues + "defaults: {}":                                 `line 8: top level: unknown field "defaults"`,
 		queues + "exact: maybe":                                 "line 8: top level: exact:",
 		queues + "exact: true\nignore_unlisted: [queues]":       `line 9: top level: ignore_unlisted: "queues" is not one of plans`,
-		queues + "    keys: [{name: k}]\nexact: true":           "line 8: key k: needs the field scopes",
-		queues + "    spread: 2\nexact: true":                   "line 2: cluster a: needs the field tenant",
+		queues + "    keys: [{name: k}]":                        "line 8: key k: needs the field scopes",
+		queues + "    spread: 2":                                "line 2: cluster a: needs the field tenant",
 		"exact: true\n---\n" + queues:                           "line 3: top level: 'exact: true' must be in all documents",
 		"{\"plans\": [\n{\"code\": \"a\"}\n{\"code\": \"b\"}]}": "line 3: invalid JSON",
 		"{\"plans\": [\n{\"code\": \"\\ud83d\"}]}":              "line 2: a string has invalid UTF-8 or half of a surrogate pair",

@@ -39,15 +39,6 @@ func (d *differ) reportUnlisted(c *clusterSpec, k *kind, names []string) {
 			d.changes = append(d.changes, &Change{Kind: k.name, Cluster: c.name, Name: name, Unlisted: true})
 		}
 	}
-	d.noteUnlisted(c, k, names)
-}
-
-// noteUnlisted tells the author of a file that is not exact which objects it lacks.
-func (d *differ) noteUnlisted(c *clusterSpec, k *kind, names []string) {
-	if len(names) > 0 && !c.exact {
-		d.Notef("Leaving alone the %s of %s that are not in the file: %s.", k.plural(), c.name, abbreviate(names))
-		d.warnf("the unlisted %s of %s would count as drift", k.plural(), c.name)
-	}
 }
 
 // findUnlisted adds the plans, tenants and clusters that an operator's exact file lacks.

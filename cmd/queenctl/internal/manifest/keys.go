@@ -23,8 +23,8 @@ type clusterKeys struct {
 	caller  *wire.APIKey             // Server.APIKey; nil for an operator
 }
 
-// loadKeys for an exact file does not count a key as replaced once its successors have ended, since it may still be valid.
-func (s *Server) loadKeys(ctx context.Context, cluster string, exact bool) (clusterKeys, error) {
+// loadKeys does not count a key as replaced once its successors have ended, since it may still be valid.
+func (s *Server) loadKeys(ctx context.Context, cluster string) (clusterKeys, error) {
 	all, err := control.Collect(s.Control.Keys(ctx, cluster, largePages()))
 	keys := clusterKeys{all: map[uuid.UUID]wire.APIKey{}, current: map[string][]wire.APIKey{}}
 	valid := func(k wire.APIKey) bool { return k.Status == "active" || k.Status == "pending" }
@@ -33,7 +33,7 @@ func (s *Server) loadKeys(ctx context.Context, cluster string, exact bool) (clus
 	}
 	replaced := map[uuid.UUID]bool{uuid.Nil: true}
 	for _, k := range all {
-		for old := k.RotatedFrom; !replaced[old] && (valid(k) || !exact); old = keys.all[old].RotatedFrom {
+		for old := k.RotatedFrom; !replaced[old] && valid(k); old = keys.all[old].RotatedFrom {
 			replaced[old] = true
 		}
 	}
@@ -164,11 +164,14 @@ func (keys clusterKeys) check(e *entry, result values) (key wire.APIKey, _ error
 func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err error) {
 	var keys clusterKeys
 	if c.lists(keyKind) && !t.isNew {
-		if keys, err = d.loadKeys(ctx, c.name, c.exact); err != nil {
+		if keys, err = d.loadKeys(ctx, c.name); err != nil {
 			return trouble(c.wrap("keys", err))
 		}
 	}
 	missing, listed := keys.adopt(c.contents[keyKind]), map[uuid.UUID]bool{}
+	if keys.caller != nil { // a pipeline's own key is created by hand
+		listed[keys.caller.ID] = true
+	}
 	named := map[string]bool{} // by an earlier entry
 	for _, e := range keys.callerLast(c.contents[keyKind]) {
 		switch key, findErr := keys.find(e); {
@@ -193,7 +196,6 @@ func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err err
 			}
 		}
 	}
-	d.noteUnlisted(c, keyKind, unlisted(slices.Collect(maps.Keys(keys.current)), c.contents[keyKind]))
 	return nil
 }
 
@@ -211,8 +213,8 @@ func (d *differ) createKey(e *entry, keys clusterKeys, unique bool) error {
 	}
 	change, _ := e.compare(nil)
 	for _, k := range keys.all {
-		if k.Name == e.name && k.Status == "revoked" && change.exactRisks == nil {
-			change.exactRiskf("creates a revoked key again, with a new secret")
+		if k.Name == e.name && k.Status == "revoked" && change.Risks == nil {
+			change.riskf("creates a revoked key again, with a new secret")
 		}
 	}
 	d.add(change, func(ctx context.Context) error {
@@ -229,7 +231,7 @@ func (d *differ) createKey(e *entry, keys clusterKeys, unique bool) error {
 }
 
 func (d *differ) createdMeanwhile(ctx context.Context, e *entry) bool {
-	keys, _ := d.loadKeys(ctx, e.cluster, true) // without them, the caller reports the conflict
+	keys, _ := d.loadKeys(ctx, e.cluster) // without them, the caller reports the conflict
 	return slices.ContainsFunc(keys.current[e.name], func(k wire.APIKey) bool { return describes(e, k) })
 }
 
@@ -237,7 +239,7 @@ func (d *differ) updateKey(e *entry, key wire.APIKey, keys clusterKeys) error {
 	delete(e.values, "public_id")
 	current := keyValues(key)
 	if key.RotatedFrom != uuid.Nil { // the rotation has set new times
-		if end, given := e.values["expires_at"].(time.Time); given && e.exact && (key.ExpiresAt == nil || key.ExpiresAt.After(end)) {
+		if end, given := e.values["expires_at"].(time.Time); given && (key.ExpiresAt == nil || key.ExpiresAt.After(end)) {
 			d.Notef("Warning: %v", e.errorf("expires_at", "key %s was rotated, and stays valid beyond this time", key.PublicID))
 		}
 		for _, name := range []string{"not_before", "expires_at"} {
@@ -272,7 +274,7 @@ func (d *differ) updateKey(e *entry, key wire.APIKey, keys clusterKeys) error {
 		change.riskf("refuses requests, since the key then %s", v.Reason)
 	}
 	if v := keyrules.Exceeds(after, key); v != nil {
-		change.exactRiskf("gives more rights to whoever holds key %s, which now %s", key.PublicID, v.Reason)
+		change.riskf("gives more rights to whoever holds key %s, which now %s", key.PublicID, v.Reason)
 	}
 	d.add(change, func(ctx context.Context) error {
 		_, err := d.Control.UpdateKey(ctx, e.cluster, key.PublicID, patch)

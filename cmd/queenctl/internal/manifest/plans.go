@@ -83,9 +83,7 @@ func DiffPlans(ctx context.Context, c *control.Client, f *File) ([]PlanChange, e
 				return nil, err
 			}
 			change.New, change.Clusters, change.current, change.etag = false, p.Clusters, specOf(p), etag
-			if wanted.at.exact { // as in an exact export
-				change.current.Features, wanted.Features = knownFeatures(p.Features), knownFeatures(wanted.Features)
-			}
+			change.current.Features, wanted.Features = knownFeatures(p.Features), knownFeatures(wanted.Features)
 		}
 		if change.Fields = wanted.changesFrom(change.current); len(change.Fields) == 0 {
 			continue

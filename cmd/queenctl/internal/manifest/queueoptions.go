@@ -42,7 +42,6 @@ var queueOptions = []queueOption{
 	{"minPopWaitTime", "MinPopWaitTime", time.Millisecond},
 	{"dedupWindowSeconds", "DedupWindow", time.Second},
 	{"encryptionEnabled", "EncryptionEnabled", 0},
-	{"retentionEnabled", "", 0},
 	{"retentionSeconds", "Retention", time.Second},
 	{"completedRetentionSeconds", "CompletedRetention", time.Second},
 	{"maxWaitTimeSeconds", "MaxWaitTime", time.Second},
@@ -55,6 +54,7 @@ var queueKind = func() *kind {
 	for _, o := range queueOptions {
 		k.fields = append(k.fields, field{o.name, o.read})
 	}
+	k.fields = append(k.fields, field{"retentionEnabled", readBool}) // see dropRetentionSwitch
 	return k
 }()
 
@@ -117,6 +117,9 @@ func scanOptions(options values) (wire.ConfigureRequest, error) {
 	if keep, given := options["deadLetterQueue"]; given {
 		options = options.with(values{"dlqAfterMaxRetries": keep}) // as the SDK does
 	}
+	if number(options["retentionSeconds"]) > 0 || number(options["completedRetentionSeconds"]) > 0 {
+		options = options.with(values{"retentionEnabled": true}) // likewise
+	}
 	body, err := encodeJSON(values{"queue": "q", "options": options})
 	if err != nil {
 		return wire.ConfigureRequest{}, err
@@ -159,20 +162,29 @@ func queueDefaults(name string, unordered bool, cleanupPolicy string, t terms) w
 	return o
 }
 
-// impliesRetention reports whether a file's options have a period, which would have no effect without retentionEnabled.
-func impliesRetention(v values) bool {
-	return number(v["retentionSeconds"]) > 0 || number(v["completedRetentionSeconds"]) > 0
+// dropRetentionSwitch replaces retentionEnabled, which exports had until 0.10.0, with its effect on the periods.
+func dropRetentionSwitch(v values) {
+	if v["retentionEnabled"] == false {
+		v["retentionSeconds"] = duration{0, time.Second}
+		v["completedRetentionSeconds"] = duration{0, time.Second}
+	}
+	delete(v, "retentionEnabled")
+}
+
+// InEffect returns a queue's options with 0 for the retention periods that are stored but switched off.
+func InEffect(o wire.QueueOptions) wire.QueueOptions {
+	if !o.RetentionEnabled {
+		o.RetentionSeconds, o.CompletedRetentionSeconds = 0, 0
+	}
+	return o
 }
 
 func keepsDeadLetters(o wire.QueueOptions) bool { return o.DeadLetterQueue || o.DLQAfterMaxRetries }
 
 func sdkOptions(v values) (options client.QueueOptions) {
-	if v["retentionEnabled"] == false {
-		v = v.with(values{"retentionSeconds": duration{}, "completedRetentionSeconds": duration{}})
-	}
 	for _, o := range queueOptions {
 		value, given := v[o.name]
-		if !given || o.sdkField == "" {
+		if !given {
 			continue
 		}
 		if d, ok := value.(duration); ok {

@@ -44,7 +44,8 @@ func (d *differ) diffQueue(ctx context.Context, api *client.Client, c *clusterSp
 	before := wire.DefaultOptions()
 	if !t.isNew {
 		if q, err := api.Queue(ctx, e.name); err == nil {
-			before, current = q.Options, queueValues(q.Options)
+			before = InEffect(q.Options)
+			current = queueValues(before)
 		} else if status(err) != http.StatusNotFound {
 			return trouble(e.wrap("", err))
 		}
@@ -85,14 +86,11 @@ func (d *differ) compareQueue(e *entry, before wire.QueueOptions, current values
 			delete(e.values, "minPopWaitTime")
 		}
 	}
-	if impliesRetention(e.values) && e.values["retentionEnabled"] == nil {
-		e.values["retentionEnabled"] = true
-	}
+	dropRetentionSwitch(e.values)
 	unordered := before.Unordered || e.values["unordered"] == true
 	defaults, base := queueDefaults(e.name, unordered, before.CleanupPolicy, t), before
-	if current == nil && !e.exact { // /configure applies the plan's retention by itself
-		base = defaults
-		base.LeaseTime, base.Namespace, base.Task = before.LeaseTime, "", ""
+	if !e.exact { // such a file has the defaults of /configure
+		defaults.LeaseTime, defaults.Namespace, defaults.Task = wire.DefaultOptions().LeaseTime, "", ""
 	}
 	base.MaxBatch = max(base.MaxBatch, defaults.MaxBatch) // as the broker stores it
 	return d.compare(e, current, queueValues(base), queueValues(defaults))
@@ -187,14 +185,14 @@ func assessDelay(change *Change, before, after wire.QueueOptions) {
 		})
 	}
 	if expiresFirst(after) && !expiresFirst(before) {
-		change.exactRiskf("deletes messages before delayedProcessing lets them be delivered")
+		change.riskf("deletes messages before delayedProcessing lets them be delivered")
 	}
 }
 
 // assessQueue finds the risks of new options. A stricter retention is one even if no message is old enough yet.
 func assessQueue(ctx context.Context, api *client.Client, change *Change, before, after wire.QueueOptions) {
 	if before.EncryptionEnabled && !after.EncryptionEnabled {
-		change.exactRiskf("stores new messages unencrypted")
+		change.riskf("stores new messages unencrypted")
 	}
 	if after.Unordered && !before.Unordered {
 		change.riskf("gives up the order of messages, which cannot be undone")
@@ -238,9 +236,8 @@ func assessQueue(ctx context.Context, api *client.Client, change *Change, before
 
 // retentionPeriods returns the rules in force, in seconds. 0 deletes nothing.
 func retentionPeriods(o wire.QueueOptions) map[string]int {
-	periods := map[string]int{"maxWaitTimeSeconds": o.MaxWaitTimeSeconds}
-	if o.RetentionEnabled {
-		periods["retentionSeconds"], periods["completedRetentionSeconds"] = o.RetentionSeconds, o.CompletedRetentionSeconds
+	return map[string]int{
+		"maxWaitTimeSeconds": o.MaxWaitTimeSeconds, "retentionSeconds": o.RetentionSeconds,
+		"completedRetentionSeconds": o.CompletedRetentionSeconds,
 	}
-	return periods
 }

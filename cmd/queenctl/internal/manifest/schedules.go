@@ -93,8 +93,6 @@ func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry,
 			return trouble(e.wrap("", err))
 		}
 		current = scheduleValues(s)
-	} else if err := e.require(true, scheduleKind.required...); err != nil {
-		return err
 	}
 	change, changed := d.compare(e, current, current, scheduleDefaults())
 	if change == nil {
@@ -116,7 +114,7 @@ func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry,
 		return d.blockIfTrouble(change, refusal)
 	}
 	if exists && changed["paused"] == false {
-		change.exactRiskf("resumes the schedule")
+		change.riskf("resumes the schedule")
 	}
 	d.add(change, func(ctx context.Context) error {
 		_, err := api.PutSchedule(ctx, e.name, client.ScheduleConfig{

@@ -10,7 +10,6 @@ import (
 // terms are the conditions that a cluster's queues and schedules must meet once its plan and settings are applied.
 type terms struct {
 	isNew     bool // the cluster does not exist yet
-	status    string
 	limits    wire.Limits
 	modes     wire.Modes
 	unbounded string // the policy for queues without retention
@@ -22,7 +21,7 @@ type terms struct {
 }
 
 func currentTerms(l wire.EffectiveLimits) terms {
-	t := terms{status: l.Status, limits: l.Limits, modes: wire.Modes{}, unbounded: l.UnboundedRetention}
+	t := terms{limits: l.Limits, modes: wire.Modes{}, unbounded: l.UnboundedRetention}
 	for _, level := range l.Levels {
 		t.modes[level.Name] = level.Mode
 	}
@@ -31,7 +30,7 @@ func currentTerms(l wire.EffectiveLimits) terms {
 
 func futureTerms(plan planSpec, c wire.Cluster) terms {
 	return terms{
-		status: stateOf(c), limits: merged(wire.Limits(plan.Limits), c.Overrides), modes: merged(plan.Modes, c.Modes),
+		limits: merged(wire.Limits(plan.Limits), c.Overrides), modes: merged(plan.Modes, c.Modes),
 		unbounded: inherit(c.UnboundedRetention, plan.UnboundedRetention),
 	}
 }
@@ -63,16 +62,6 @@ func (t terms) refusal(err error) error {
 func (t terms) allowsNoRequests() bool {
 	rate := t.enforced("max_req_per_sec", "req")
 	return rate != nil && *rate == 0
-}
-
-// stateOf returns the strictest state of a cluster and its tenant that prevents configuration, or "".
-func stateOf(c wire.Cluster) string {
-	for _, state := range []string{"deleting", "suspended", "paused", "export_only"} {
-		if c.Status == state || c.TenantStatus == state {
-			return state
-		}
-	}
-	return ""
 }
 
 func inherit(own, ofPlan string) string {

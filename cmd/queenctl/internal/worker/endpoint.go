@@ -51,10 +51,10 @@ type EndpointOptions struct {
 
 type endpoint struct {
 	EndpointOptions
-	outage         outage
-	statusAgreed   atomic.Bool  // the user has named Expect, or the endpoint has responded with it
-	postponements  atomic.Int64 // since the last other response
-	busyWarning    sync.Once
+	outage        outage
+	statusAgreed  atomic.Bool  // the user has named Expect, or the endpoint has responded with it
+	postponements atomic.Int64 // since the last other response
+	busyWarning   sync.Once
 
 	// Neither follows redirects, uses a proxy or limits the time of a response.
 	pooled, unpooled *http.Transport
