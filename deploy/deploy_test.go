@@ -167,8 +167,8 @@ func samples(t *testing.T) string {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"QUEENGATE_POSTGRES_DSN_FILE":                "postgres://queen:secret@db-1:5432,db-2:5432/queen?target_session_attrs=read-write",
-		"QUEENGATE_POSTGRES_CONTROL_DSN_FILE":        "postgres://queen:secret@db-1:5432/queen",
+		"QUEENGATE_POSTGRES_DSN_FILE":                "postgres://queen:secret@db-1:5432,db-2:5432/queen?sslmode=verify-full",
+		"QUEENGATE_POSTGRES_CONTROL_DSN_FILE":        "postgres://queen:secret@db-1:5432/queen?sslmode=verify-full",
 		"QUEENGATE_GATEWAY_CELL_KEY_FILE":            string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: privateDER})),
 		"QUEENGATE_BROKER_CELL_KEYS":                 string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: publicDER})),
 		"QUEENGATE_ACME_CLOUDFLARE_TOKEN_FILE":       strings.Repeat("t", 40),

@@ -69,6 +69,9 @@ func (d *Database) Close() {
 // Migrate updates a schema on a separate connection, so that the pool's timeouts do not apply.
 func Migrate(ctx context.Context, at pg.Config, set migrations.Set) error {
 	at.AppName, at.Admit = "queengate-migrate", admitAll(RefuseQueen(set), at.Admit)
+	if err := pg.CheckTLS(ctx, at); err != nil {
+		return err
+	}
 	pc, err := pg.Parse(at)
 	if err != nil {
 		return err

@@ -55,3 +55,9 @@ func HostSuffix(text string) (string, error) {
 	}
 	return name, nil
 }
+
+// IsLoopback reports whether a host without a port is localhost or a loopback IP address. It does not resolve names.
+func IsLoopback(host string) bool {
+	addr, err := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || err == nil && addr.Unmap().IsLoopback()
+}

@@ -14,7 +14,7 @@ func TestPostgreSQLIsReachedDuringADNSOutage(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	resolver.CheckOutages(t, func(host string) error {
-		pool, err := pg.Open(t.Context(), pg.Config{DSN: server.DSN() + " host=" + host})
+		pool, err := pg.Open(t.Context(), pg.Config{DSN: server.DSN() + " sslmode=disable host=" + host})
 		if err != nil {
 			return err
 		}

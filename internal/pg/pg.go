@@ -155,8 +155,11 @@ func (c *Config) settings(params map[string]string) string {
 	return set.String() + derived
 }
 
-// Open returns a pool. It connects lazily, so an unavailable database is not an error here.
+// Open returns a pool. It connects lazily, so an unavailable database is not an error here, but one that fails CheckTLS is.
 func Open(ctx context.Context, c Config) (*pgxpool.Pool, error) {
+	if err := CheckTLS(ctx, c); err != nil {
+		return nil, err
+	}
 	pc, err := Parse(c)
 	if err != nil {
 		return nil, err

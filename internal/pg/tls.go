@@ -18,7 +18,7 @@ import (
 // TLSMode selects TLS for addresses without an sslmode.
 type TLSMode string
 
-// TLS modes. The zero value uses the address's sslmode, which defaults to libpq's prefer.
+// TLS modes. The zero value uses the address's sslmode; see tlsdefault.go for an address without one.
 const (
 	TLSOff      TLSMode = "off"      // unencrypted
 	TLSInsecure TLSMode = "insecure" // encrypted, without verifying the server
@@ -34,6 +34,8 @@ type tlsSetup struct {
 	mode  TLSMode
 	roots *x509.CertPool // replace the system's; nil leaves that to the address
 	add   string         // the sslmode to append, if the address has none
+
+	byDefault bool // nothing names a mode, so hosts beyond this machine are verified
 }
 
 // resolveTLS combines TLS and CA with the address's parameters. They may agree; a contradiction is an error, because either
@@ -54,6 +56,7 @@ func (c Config) resolveTLS() (p tlsSetup, err error) {
 		p.mode = TLSVerify
 	}
 	if p.mode == "" {
+		p.byDefault = !namesSSLMode(params)
 		return p, nil
 	}
 	want, known := sslmodes[p.mode]
@@ -84,8 +87,10 @@ func (p tlsSetup) address(dsn string) string {
 // finish applies the mode to every host of the address. Otherwise a root.crt in the home folder or the environment would
 // make pgx verify the certificate chain under sslmode=require.
 func (p tlsSetup) finish(c *pgconn.Config) error {
-	hosts := slices.Concat([]*pgconn.FallbackConfig{{Host: c.Host, TLSConfig: c.TLSConfig}}, c.Fallbacks)
-	for _, h := range hosts {
+	if p.byDefault {
+		verifyRemoteHosts(c)
+	}
+	for _, h := range attempts(c) {
 		if h.TLSConfig != nil {
 			// Both change it in place: pgx would not present sslcert with a clone.
 			p.harden(h.TLSConfig)
@@ -95,6 +100,11 @@ func (p tlsSetup) finish(c *pgconn.Config) error {
 		}
 	}
 	return nil
+}
+
+// attempts lists the hosts in the order in which pgx tries them. Under sslmode=prefer each appears with TLS, then without.
+func attempts(c *pgconn.Config) []*pgconn.FallbackConfig {
+	return slices.Concat([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks)
 }
 
 // explainNameMismatch adds the remedy to pgx's refusal of a host name under sslmode=verify-ca. It also gives the error the
@@ -177,10 +187,15 @@ var pair = regexp.MustCompile(`([^\s=]+)\s*=\s*('(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.
 func addressParams(dsn string) map[string]string {
 	params := map[string]string{}
 	if isURL(dsn) {
-		if u, err := url.Parse(dsn); err == nil {
-			for key, values := range u.Query() {
-				params[key] = values[0]
-			}
+		// url.Parse refuses some lists of hosts that pgx reads, such as a:5432,b.
+		_, rest, _ := strings.Cut(dsn, "://")
+		if i := strings.IndexAny(rest, "@/"); i >= 0 && rest[i] == '@' {
+			rest = rest[i:] // the password may contain a question mark
+		}
+		_, query, _ := strings.Cut(rest, "?")
+		all, _ := url.ParseQuery(query) // pgx reports a malformed parameter
+		for key, values := range all {
+			params[key] = values[len(values)-1]
 		}
 		return params
 	}

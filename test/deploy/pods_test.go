@@ -14,7 +14,7 @@ func TestContainersChartPods(t *testing.T) {
 	readme := blocksOf(t, read(t, repository+"deploy/helm/queengate/README.md"), "Chart", "sh")[0]
 	const pods = `. "$SOURCE/test/deploy/testdata/pods.sh"`
 	e.run(t, `check_out "$SOURCE"`, pods, "start_databases",
-		regexp.MustCompile(`'postgres://.*'`).ReplaceAllString(readme, "postgres://queen:secret@postgres/queen"), `
+		regexp.MustCompile(`'postgres://.*'`).ReplaceAllString(readme, "'postgres://queen:secret@postgres/queen?sslmode=disable'"), `
 		kubectl create secret generic queengate-redis --from-literal=url=redis://redis:6379/0
 		helm install queengate deploy/helm/queengate --set secrets.redis.name=queengate-redis
 		(cd deploy/compose && ./secrets.sh && docker compose build)

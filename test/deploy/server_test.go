@@ -174,7 +174,7 @@ func addACell(t *testing.T, m *machine) {
 		nsenter -n -t %[1]s sh -c 'ip addr add 10.0.1.10/24 dev eth0 && ip link set eth0 up'
 		nsenter -n -t %[2]s sh -c 'ip addr add 10.0.1.11/24 dev eth0 && ip link set eth0 up'
 		cp %[3]s/etc/queengate/keys/cell.pub %[4]s/root/
-		echo postgres://b:secret@10.0.1.10:5433/b > %[4]s/root/postgres.dsn`, m.init, second.init, m.root, second.root))
+		echo 'postgres://b:secret@10.0.1.10:5433/b?sslmode=disable' > %[4]s/root/postgres.dsn`, m.init, second.init, m.root, second.root))
 	m.run(t, `cd /; pg_createcluster -p 5433 -o 'listen_addresses=*' 15 b
 		echo 'host b b 10.0.1.11/32 scram-sha-256' >> /etc/postgresql/15/b/pg_hba.conf
 		pg_ctlcluster 15 b start

@@ -19,6 +19,9 @@ var errInUse = errors.New("gateways or brokers are connected to this database, s
 
 // open returns a pool of read-only sessions. It refuses a database in use, which long scans would slow down.
 func open(ctx context.Context, address string) (*pgxpool.Pool, error) {
+	if err := pg.CheckTLS(ctx, pg.Config{DSN: address}); err != nil {
+		return nil, err
+	}
 	config, err := pg.Parse(pg.Config{DSN: address, MaxConn: 2, AppName: "queengate-rehearse", StatementTimeout: scanTimeout})
 	if err != nil {
 		return nil, err
