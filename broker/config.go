@@ -34,6 +34,9 @@ type Config struct {
 	// broker must not trust both the gateways and every holder of an issuer's token.
 	JWT *JWT
 
+	// Anonymous lets a broker without Tenancy and JWT serve other machines. Otherwise it answers only to localhost and IP addresses.
+	Anonymous bool
+
 	MaxBodyBytes     int           // 64 MiB; above it 413
 	MaxParked        int           // 50,000 parked polls; above it 503 broker_overloaded
 	WindowFull       int           // 100: so many messages in a partition end its windowBuffer early

@@ -52,7 +52,7 @@ func serveFrom(t testing.TB, pool *pgxpool.Pool, db Store, change func(*Config))
 // otherwise the feed's poll every second would hide a broken mesh.
 func assemble(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config)) *world {
 	t.Helper()
-	cfg := Config{Version: "test"}
+	cfg := Config{Version: "test", Anonymous: true}
 	if change != nil {
 		change(&cfg)
 	}

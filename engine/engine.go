@@ -29,7 +29,7 @@ import (
 
 // Config holds the settings of an engine. Only DSN is required.
 type Config struct {
-	DSN            string // PostgreSQL URL or key=value string
+	DSN            string // PostgreSQL URL or key=value string; sslmode defaults to verify-full beyond loopback
 	MaxConns       int32  // pool size, at least 4; default 16. One more connection checks health
 	SkipMigrations bool   // fail on an outdated schema instead of updating it
 
@@ -37,8 +37,8 @@ type Config struct {
 	SpoolDir      string
 	SpoolMaxBytes int64 // default 1 GiB
 
-	// Listener also serves the HTTP API, without authentication. Engines on one database need it to share ephemeral
-	// queues. The engine closes it, even if Start fails.
+	// Listener also serves the HTTP API, without authentication. Beyond loopback it needs Broker.Anonymous. Engines on one
+	// database need it to share ephemeral queues. The engine closes it, even if Start fails.
 	Listener net.Listener
 
 	Logger *slog.Logger // nil discards the log
@@ -57,8 +57,17 @@ func (c *Config) validate() error {
 		return errors.New("Broker.Addr is not supported: set Listener")
 	case c.Broker.Tenancy || c.Broker.JWT != nil:
 		return errors.New("Broker.Tenancy and Broker.JWT are not supported: run `queengate broker` to authenticate clients")
+	case c.Listener != nil && !isLocal(c.Listener.Addr()) && !c.Broker.Anonymous:
+		return fmt.Errorf("Listener on %s would serve other machines without credentials: listen on 127.0.0.1, or set Broker.Anonymous",
+			c.Listener.Addr())
 	}
 	return c.Broker.Validate()
+}
+
+// isLocal reports whether only this machine can reach a listener.
+func isLocal(addr net.Addr) bool {
+	tcp, ok := addr.(*net.TCPAddr)
+	return !ok || tcp.IP.IsLoopback()
 }
 
 // workerIdleTime is short because Close has to wait it out.

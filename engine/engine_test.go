@@ -156,6 +156,22 @@ func TestCloseEndsWaitingPopsAndFreesTheSpool(t *testing.T) {
 	start(t, cfg)
 }
 
+// publicListener is a loopback listener that reports the address of all interfaces.
+type publicListener struct{ net.Listener }
+
+func (l publicListener) Addr() net.Addr {
+	return &net.TCPAddr{IP: net.IPv4zero, Port: l.Listener.Addr().(*net.TCPAddr).Port}
+}
+
+func TestAListenerBeyondLoopbackMustBeAnonymous(t *testing.T) {
+	cfg := engine.Config{DSN: pgtest.DSN(t, migrations.Broker), Listener: publicListener{listen()}}
+	if _, err := engine.Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "set Broker.Anonymous") {
+		t.Errorf("got %v, want an error that names Broker.Anonymous", err)
+	}
+	cfg.Listener, cfg.Broker.Anonymous = publicListener{listen()}, true
+	must(start(t, cfg).Client().Push(t.Context(), client.Item{Queue: "q"}))
+}
+
 func TestFailedStartNamesTheCauseAndLeavesNothing(t *testing.T) {
 	empty, dir := pgtest.DSN(t), t.TempDir()
 	checkLeaks(t)

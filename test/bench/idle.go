@@ -300,7 +300,8 @@ func (b *lone) park(ctx context.Context, c crowd, n, queues int) (crowd, error) 
 			return c, fmt.Errorf("poll %d of %d: %w", k, n, err)
 		}
 		c = append(c, conn)
-		_, err = fmt.Fprintf(conn, "GET /api/v1/pop/queue/%s?wait=true&timeout=300000&consumerGroup=g HTTP/1.1\r\nHost: bench\r\nAccept: application/json\r\nUser-Agent: bench\r\n\r\n", idleQueue(k%queues))
+		_, err = fmt.Fprintf(conn, "GET /api/v1/pop/queue/%s?wait=true&timeout=300000&consumerGroup=g HTTP/1.1\r\n"+
+			"Host: localhost\r\nAccept: application/json\r\nUser-Agent: bench\r\n\r\n", idleQueue(k%queues))
 		if err != nil {
 			return c, err
 		}
@@ -401,7 +402,8 @@ func (b *lone) wakeLatency(ctx context.Context, from *lone) (w wakeTimes, err er
 	}
 	arrivals := make(chan arrival, 1)
 	poll := func() error {
-		_, err := fmt.Fprintf(conn, "GET /api/v1/pop/queue/%s?wait=true&timeout=30000&consumerGroup=g&subscriptionMode=all&autoAck=true HTTP/1.1\r\nHost: bench\r\n\r\n", queue)
+		_, err := fmt.Fprintf(conn, "GET /api/v1/pop/queue/%s?wait=true&timeout=30000&consumerGroup=g&subscriptionMode=all&autoAck=true "+
+			"HTTP/1.1\r\nHost: localhost\r\n\r\n", queue)
 		if err != nil {
 			return err
 		}
