@@ -173,7 +173,7 @@ func TestRefusedTokensSayWhy(t *testing.T) {
 		"good, in capital": {[]string{"Authorization", "BEARER  " + good}, 200, ""},
 		"one of the list":  {bearing(clientToken(t, "roles", []string{"x", "read-only"})), 200, ""},
 		"both claims":      {bearing(clientToken(t, "role", "write-only", "roles", []string{"read-only"})), 200, ""},
-		"without exp":      {bearing(clientToken(t, "role", "admin", "exp", nil)), 200, ""},
+		"without exp":      {bearing(clientToken(t, "role", "admin", "exp", nil)), 401, "Token has no exp claim, which is required"},
 	} {
 		for _, use := range []string{"first", "second"} {
 			a := w.do("GET", "/api/v1/resources/queues?token="+good, "", c.headers...)

@@ -27,6 +27,7 @@ func TestTheChartsNotesWork(t *testing.T) {
 		"QUEENGATE_GATEWAY_SHARED_HOSTS=" + chartGateway(t, "").env()["QUEENGATE_GATEWAY_SHARED_HOSTS"],
 		"QUEENGATE_POSTGRES_CONTROL_DSN=" + dsn, "QUEENGATE_HTTP=" + addrs[2], "QUEENGATE_GATEWAY_BROKERS=local=http://" + addrs[0],
 		"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "QUEENGATE_GATEWAY_CELL_KEY_FILE"), "QUEENGATE_GATEWAY_DRAIN_DELAY=0s",
+		"QUEENGATE_DATA=" + t.TempDir(),
 	}
 	var printed string
 	for _, line := range invocations(notes) {

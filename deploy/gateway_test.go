@@ -19,6 +19,19 @@ func (p pod) env() map[string]string {
 	return env
 }
 
+func TestTheNotesNameTheSchemeThatGatewaysAccept(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		"":                          "http://cell-gateway.default.svc",
+		"secrets: {tls: {name: t}}": "https://NAME-IN-THE-CERTIFICATE",
+		"{acme: {email: ops@example.com}, gateway: {hosts: [mq.example.com]}}": "https://mq.example.com",
+	} {
+		if notes := renderNotes(t, values); !strings.Contains(notes, "\n\nClients use "+want+" ") {
+			t.Errorf("%q: want %s in:\n%s", values, want, notes)
+		}
+	}
+}
+
 func chartGateway(t *testing.T, values string) pod {
 	t.Helper()
 	return workloads(t, rendered(t, values))["StatefulSet cell-gateway"]

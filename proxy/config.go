@@ -29,7 +29,8 @@ type Config struct {
 	TrustedProxies []netip.Prefix
 
 	ProxyProtocol   bool          // connections from TrustedProxies begin with a PROXY protocol header
-	RedirectPort    int           // plain HTTP is redirected to HTTPS on this port. Default: no redirect
+	RequireHTTPS    bool          // plain HTTP from other machines is refused or redirected
+	RedirectPort    int           // public HTTPS port. Default: 443, or that of ListenTLS if the request's host has a port
 	HSTS            time.Duration // max-age of Strict-Transport-Security. Default: no header
 	MaxAuthFailures int           // invalid credentials per minute and address before they are throttled. Default: no limit
 

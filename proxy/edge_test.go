@@ -169,14 +169,14 @@ func TestNamedClientsDoNotInheritTrust(t *testing.T) {
 func TestTLSThatEndsAtATCPLoadBalancer(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{config: func(c *Config) {
-		c.TrustedProxies, c.ProxyProtocol, c.HSTS, c.RedirectPort = loopback, true, time.Hour, 443
+		c.TrustedProxies, c.ProxyProtocol, c.HSTS, c.RequireHTTPS = loopback, true, time.Hour, true
 	}})
 	push := func(flags ...byte) reply {
 		return w.ask(proxyHeader(t, 2, "192.0.2.1", proxyproto.TLV{Type: proxyproto.PP2_TYPE_SSL, Value: flags}) + w.push(aPush))
 	}
 	push(1, 0, 0, 0, 0).want(t, 201, "Strict-Transport-Security", "max-age=3600")
-	push(0, 0, 0, 0, 1).want(t, 308) // HAProxy sends the field for plain connections too
-	push().want(t, 308)
+	push(0, 0, 0, 0, 1).want(t, 400) // HAProxy sends the field for plain connections too
+	push().want(t, 400)
 }
 
 func TestProxyProtocol(t *testing.T) {
@@ -244,20 +244,15 @@ func TestBadCredentialsAreThrottledAndValidOnesPass(t *testing.T) {
 	}
 }
 
-func TestSecurityHeadersAndRedirect(t *testing.T) {
+func TestSecurityHeaders(t *testing.T) {
 	t.Parallel()
 	const hsts, nosniff = "Strict-Transport-Security", "X-Content-Type-Options"
-	w := setup(t, options{
-		mounts: []Mount{{Prefix: acmeChallengePath, Handler: echoMount.Handler}},
-		config: func(c *Config) { c.HSTS, c.RedirectPort, c.TrustedProxies = time.Hour, 443, loopback },
-	})
+	w := setup(t, options{config: func(c *Config) { c.HSTS, c.TrustedProxies = time.Hour, loopback }})
 	w.dialTLS().roundTrip(w.push(aPush)).want(t, 201, hsts, "max-age=3600", nosniff, "nosniff")
 	w.dialTLS().roundTrip(w.head("POST", "/api/v1/push", "Content-Length: 999999999")).want(t, 413, hsts, "max-age=3600", nosniff, "nosniff")
 	w.dialTLS().roundTrip(onHost("acme.localhost:8443", w.push(aPush))).want(t, 201, hsts, "")
 	w.ask(w.push(aPush, "X-Forwarded-Proto: https")).want(t, 201, hsts, "max-age=3600")
-	w.ask(w.push(aPush)).want(t, 308, "Location", "https://acme.example.com/api/v1/push", hsts, "")
-	w.ask(onHost("[::1]:80", w.head("GET", "/a%2Fb?c=d"))).want(t, 308, "Location", "https://[::1]/a%2Fb?c=d")
-	w.ask(w.head("GET", acmeChallengePath+"token")).want(t, 200)
+	w.ask(w.push(aPush)).want(t, 201, hsts, "")
 	w.ask("nonsense\r\n\r\n").want(t, 400, nosniff, "nosniff")
 }
 

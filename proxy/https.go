@@ -46,11 +46,32 @@ func (g *Gateway) wantsHSTS(ex *exchange) bool {
 	return !edge.EqualLower(name[bytes.LastIndexByte(name, '.')+1:], "localhost")
 }
 
-func (g *Gateway) needsRedirect(h *fasthttp.RequestHeader, ex *exchange) bool {
-	return g.cfg.RedirectPort != 0 && !ex.client.HTTPS && !ex.client.Private && !bytes.HasPrefix(h.RequestURI(), []byte(acmeChallengePath))
+// errPlainHTTP replaces a redirect for programs. One that followed it would keep sending its key unencrypted, and many
+// drop the credentials or the body when they follow.
+var errPlainHTTP = wire.Errorf(wire.InvalidRequest,
+	"this gateway requires HTTPS: change http:// to https:// in its URL, and replace any credential that was sent unencrypted")
+
+func (g *Gateway) needsHTTPS(h *fasthttp.RequestHeader, ex *exchange) bool {
+	return g.cfg.RequireHTTPS && ex.client.Exposed(h) && !bytes.HasPrefix(h.RequestURI(), []byte(acmeChallengePath))
 }
 
-// serveRedirect sends the client to the same URL over HTTPS. Status 308 preserves the method and the body.
+// mayRedirect reports whether a request only reads a page. Cookies do not count: ours are Secure, and others' mean nothing here.
+func mayRedirect(h *fasthttp.RequestHeader, ex *exchange) bool {
+	return (h.IsGet() || h.IsHead()) && len(ex.headers.Authorization) == 0
+}
+
+// redirectPort returns the public HTTPS port. A client that names a port of its own usually reaches the listeners directly.
+func (g *Gateway) redirectPort(host []byte) int {
+	if g.cfg.RedirectPort != 0 {
+		return g.cfg.RedirectPort
+	}
+	if _, port, err := net.SplitHostPort(string(host)); err == nil && port != "80" && g.httpsPort != 0 {
+		return g.httpsPort
+	}
+	return 443
+}
+
+// serveRedirect sends the client to the same URL over HTTPS.
 func (g *Gateway) serveRedirect(ctx *fasthttp.RequestCtx, c *clientConn) {
 	path, query, e := edge.SplitTarget(ctx.Request.Header.RequestURI(), c.ex.headers.Host)
 	host, ok := edge.AppendHost(nil, c.ex.headers.Host)
@@ -61,7 +82,8 @@ func (g *Gateway) serveRedirect(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.refuse(ctx, c, e)
 		return
 	}
-	location := "https://" + strings.TrimSuffix(net.JoinHostPort(string(host), strconv.Itoa(g.cfg.RedirectPort)), ":443") + string(path)
+	port := strconv.Itoa(g.redirectPort(c.ex.headers.Host))
+	location := "https://" + strings.TrimSuffix(net.JoinHostPort(string(host), port), ":443") + string(path)
 	if len(query) > 0 {
 		location += "?" + string(query)
 	}

@@ -90,7 +90,7 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.refuse(ctx, c, e)
 		return
 	}
-	deadline, cancel := context.WithTimeout(context.Background(), g.cfg.UpstreamTime)
+	deadline, cancel := context.WithTimeout(context.WithValue(context.Background(), claimedKey{}, ex.client.Claimed), g.cfg.UpstreamTime)
 	defer cancel()
 	w := &mountWriter{response: &ctx.Response, header: http.Header{}}
 	ex.mount.Handler.ServeHTTP(w, r.WithContext(deadline))
@@ -101,6 +101,14 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	}
 	httpkit.SetRequestID(&ctx.Response.Header, ex.id)
 	g.finish(ex, ctx.Response.StatusCode(), "", "", w.size)
+}
+
+type claimedKey struct{}
+
+// ClaimedAddrs returns auth.Request.Claimed for the request of a mounted handler.
+func ClaimedAddrs(r *http.Request) []netip.Addr {
+	addrs, _ := r.Context().Value(claimedKey{}).([]netip.Addr)
+	return addrs
 }
 
 // standardRequest converts a request for net/http. Unlike fasthttpadaptor it copies every string, so handlers may keep them.

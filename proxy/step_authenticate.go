@@ -78,7 +78,9 @@ func (a *authenticator) awaitRefresh(at time.Time) bool {
 // only for its own tenant's clusters. Another tenant's cluster and an unknown one get the same refusal.
 func (a *authenticator) verify(ex *exchange, snap *plans.Snapshot, noWait bool) *wire.Error {
 	ex.target = a.hosts.locate(ex, snap)
-	req := auth.Request{Authorization: ex.headers.Authorization, Remote: ex.client.Addr, Now: ex.start, NoWait: noWait}
+	req := auth.Request{
+		Authorization: ex.headers.Authorization, Remote: ex.client.Addr, Claimed: ex.client.Claimed, Now: ex.start, NoWait: noWait,
+	}
 	if cluster := ex.target.cluster; cluster != nil {
 		req.Tenant = cluster.TenantID
 	}

@@ -16,7 +16,10 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) *wire.E
 	if e := g.parseHeaders(rh, ex); e != nil {
 		return e
 	}
-	if g.needsRedirect(rh, ex) {
+	if g.needsHTTPS(rh, ex) {
+		if !mayRedirect(rh, ex) {
+			return errPlainHTTP
+		}
 		ex.local = (*Gateway).serveRedirect
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 // command is one subcommand. It parses its own arguments, so that each has its own flags and help.
@@ -83,6 +84,10 @@ func warnSurplus(stderr io.Writer, args []string, n int) {
 	}
 }
 
+// databaseTLSHint is for an operator whose address is made of Queen's variables, or is shared with other programs.
+const databaseTLSHint = "The same as settings: `postgres.tls_ca_file: CA_FILE` or `postgres.tls: off` (PG_USE_SSL=false); " +
+	"for postgres.control_dsn, `postgres.control_tls_ca_file: CA_FILE` or `postgres.control_tls: off` (PXDB_USE_SSL=false)."
+
 func status(err error, stderr io.Writer) int {
 	switch {
 	case err == nil, errors.Is(err, errDone), errors.Is(err, flag.ErrHelp):
@@ -92,6 +97,9 @@ func status(err error, stderr io.Writer) int {
 		return int(code)
 	}
 	fmt.Fprintf(stderr, "queengate: %v\n", err)
+	if errors.Is(err, pg.ErrUnverified) {
+		fmt.Fprintln(stderr, databaseTLSHint)
+	}
 	var usage usageError
 	if errors.As(err, &usage) {
 		return 2
@@ -119,18 +127,19 @@ func (in *invocation) load(extra func(*flag.FlagSet)) (*config.Config, error) {
 	if errors.Is(err, flag.ErrHelp) {
 		return nil, err
 	}
+	if err == nil && len(req.Args) > 0 {
+		err = fmt.Errorf("unexpected argument %q", req.Args[0])
+	}
+	if err == nil && req.Check {
+		err = in.checkFlag(c)
+	}
+	if req.Check {
+		err = errors.Join(err, c.CheckDatabaseTLS(context.Background(), in.command))
+	}
 	if err != nil {
 		return nil, usageError{err}
 	}
-	if len(req.Args) > 0 {
-		return nil, usageError{fmt.Errorf("unexpected argument %q", req.Args[0])}
-	}
 	c.Inert = req.Inert
-	if req.Check {
-		if err := in.checkFlag(c); err != nil {
-			return nil, err
-		}
-	}
 	return c, in.answer(set, req)
 }
 

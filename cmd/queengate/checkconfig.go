@@ -16,7 +16,7 @@ import (
 )
 
 // runCheckConfig checks the settings of another command as that command would and prints them.
-func runCheckConfig(_ context.Context, in *invocation) error {
+func runCheckConfig(ctx context.Context, in *invocation) error {
 	names := []string{}
 	for _, c := range commands() {
 		names = append(names, c.name)
@@ -28,14 +28,14 @@ func runCheckConfig(_ context.Context, in *invocation) error {
 	c, set := config.New()
 	req, err := set.Load(target, in.args[1:], in.environ, in.stderr, nil)
 	warnSurplus(in.stderr, req.Args, 0)
-	if err != nil {
-		if errors.Is(err, flag.ErrHelp) {
-			return err
-		}
-		return usageError{err}
-	}
-	if err := checkKeys(c, target); err != nil {
+	if errors.Is(err, flag.ErrHelp) {
 		return err
+	}
+	if err == nil {
+		err = checkKeys(c, target)
+	}
+	if err := errors.Join(err, c.CheckDatabaseTLS(ctx, target)); err != nil {
+		return usageError{err}
 	}
 	return set.Print(in.stdout, target)
 }
@@ -77,8 +77,5 @@ func checkKeys(c *config.Config, command string) error {
 			errs = append(errs, err)
 		}
 	}
-	if err := errors.Join(errs...); err != nil {
-		return usageError{err}
-	}
-	return nil
+	return errors.Join(errs...)
 }

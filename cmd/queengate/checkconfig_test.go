@@ -43,7 +43,7 @@ func TestCheckConfigReadsKeys(t *testing.T) {
 	}
 	good := []string{
 		"GATEWAY_CELL_KEY_FILE=" + private, "GATEWAY_JWT_ISSUER=us", "GATEWAY_JWT_KEYS=a=" + public, "BROKER_CELL_KEYS=" + public,
-		"MESH_PEERS=127.0.0.1", "MESH_CERT_FILE=" + cert, "MESH_KEY_FILE=" + private, "MESH_CA_FILE=" + cert,
+		"MESH_PEERS=127.0.0.1", "MESH_CERT_FILE=" + cert, "MESH_KEY_FILE=" + private, "MESH_CA_FILE=" + cert, "DATA=unused",
 	}
 	for _, c := range []struct{ command, change, problem string }{
 		{"gateway", "", ""},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/controlplane/move"
 	"github.com/queengate/queengate/internal/controlplane/presence"
 	"github.com/queengate/queengate/internal/datadir"
@@ -52,15 +53,16 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if o.certificates, err = c.ReadCertificates(log); err != nil {
 		return err
 	}
-	if c.Data == "" {
-		log.Warn("no data folder: set data so that this gateway keeps unsaved usage through a crash and can start while the control database is unavailable")
-	} else if dir, err := datadir.Open(c.Data); datadir.IsFull(err) {
-		log.Error("cannot create the data folder: the disk is full; running without one until the next start", "err", err)
-	} else if err != nil {
-		return fmt.Errorf("data: %w", err)
-	} else {
-		p.onClose(dir.Close)
-		o.dir, o.cacheControlData = dir, true
+	if c.Data != config.DataOff {
+		switch dir, err := datadir.Open(c.Data); {
+		case datadir.IsFull(err):
+			log.Error("cannot create the data folder: the disk is full; running without one until the next start", "err", err)
+		case err != nil:
+			return fmt.Errorf("data: %w", err)
+		default:
+			p.onClose(dir.Close)
+			o.dir, o.cacheControlData = dir, true
+		}
 	}
 	if o.pool, err = p.openControlDatabase(ctx); err != nil {
 		return err

@@ -54,6 +54,7 @@ func TestUnusableMaterialStopsTheStart(t *testing.T) {
 	private := pemOf(t, "PRIVATE KEY", der, err)
 	public := publicText(t, pub)
 	const secret, off = "JWT_SECRET=" + hunter, "QUEENGATE_BROKER_TENANCY=off"
+	const jwks = "JWT_JWKS_URL=https://login.example/keys"
 
 	for rule, c := range map[string]struct {
 		env  []string
@@ -75,11 +76,12 @@ func TestUnusableMaterialStopsTheStart(t *testing.T) {
 		"an ECDSA key for ES256":          {[]string{off, "JWT_PUBLIC_KEY=" + publicText(t, &ec.PublicKey), "JWT_ALGORITHM=ES256"}, ""},
 		"an ECDSA key for auto":           {[]string{off, "JWT_PUBLIC_KEY=" + publicText(t, &ec.PublicKey), "JWT_ALGORITHM=auto"}, "cannot be used with broker.jwt_algorithm = auto"},
 		"a private key":                   {[]string{off, "JWT_PUBLIC_KEY=" + private, "JWT_ALGORITHM=EdDSA"}, "broker.jwt_public_key: want the PEM of a public key, not of a private key"},
-		"an address":                      {[]string{off, "JWT_JWKS_URL=https://login.example/keys", "JWT_ALGORITHM=RS256"}, ""},
+		"an address":                      {[]string{off, jwks, "JWT_ALGORITHM=RS256", "JWT_ISSUER=idp", "JWT_AUDIENCE=queues"}, ""},
+		"a key and an address":            {[]string{off, jwks, "JWT_PUBLIC_KEY=" + public, "JWT_ALGORITHM=EdDSA"}, "exclude each other"},
 		"an address of no kind":           {[]string{off, "JWT_JWKS_URL=login.example", "JWT_ALGORITHM=RS256"}, "broker.jwt_jwks_url: want an address that begins with https://"},
 		"an address with a password":      {[]string{off, "JWT_JWKS_URL=https://a:hunter2@login.example", "JWT_ALGORITHM=RS256"}, "broker.jwt_jwks_url: want an address without user and password"},
 		"too large a skew":                {[]string{off, secret, "JWT_CLOCK_SKEW=3600"}, "broker.jwt_clock_skew = 3600s: want 0..5m"},
-		"a switch that is none":           {[]string{off, secret, "JWT_ENABLED=perhaps"}, "broker.jwt_enabled = perhaps: want true or false"},
+		"a switch that is none":           {[]string{off, secret, "JWT_ENABLED=perhaps"}, "jwt_enabled = perhaps: want true, false or auto"},
 		"a relative path":                 {[]string{off, secret, "JWT_SKIP_PATHS=health"}, "want a path that begins with a slash"},
 		"two faults are both told":        {[]string{off, "JWT_SECRET=hunter2", "JWT_PUBLIC_KEY=x", "JWT_ALGORITHM=auto"}, "broker.jwt_public_key: want the PEM"},
 	} {
@@ -124,11 +126,13 @@ func TestABrokerServesClientsOfItsOwn(t *testing.T) {
 		t.Fatalf("migrate: %s", errs.String())
 	}
 	addr := freeAddr(t)
-	part(t, append(env, "QUEENGATE_BROKER_TENANCY=off", "JWT_ENABLED=true", "JWT_ALGORITHM=auto", "QUEENGATE_BROKER_JWT_SECRET_FILE="+file,
-		"JWT_JWKS_URL="+issuer.URL, "JWT_ISSUER=idp"), "broker", "--broker", addr)
+	part(t, append(env, "QUEENGATE_BROKER_TENANCY=off", "JWT_ALGORITHM=auto", "QUEENGATE_BROKER_JWT_SECRET_FILE="+file,
+		"JWT_JWKS_URL="+issuer.URL, "JWT_ISSUER=idp", "JWT_AUDIENCE=queues"), "broker", "--broker", addr)
 
 	sign := func(m jwt.SigningMethod, key any, role string) string {
-		token := jwt.NewWithClaims(m, jwt.MapClaims{"iss": "idp", "sub": "ann", "role": role, "exp": time.Now().Add(time.Hour).Unix()})
+		token := jwt.NewWithClaims(m, jwt.MapClaims{
+			"iss": "idp", "aud": "queues", "sub": "ann", "role": role, "exp": time.Now().Add(time.Hour).Unix(),
+		})
 		if m == jwt.SigningMethodEdDSA {
 			token.Header["kid"] = "k1"
 		}

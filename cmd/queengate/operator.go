@@ -66,7 +66,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 // configuredCellKey returns the key in the data folder or gateway.cell_key. The setting outranks a folder that is only the default.
 func configuredCellKey(c *config.Config, folder string) (ed25519.PrivateKey, error) {
 	key, err := datadir.CellKey(folder)
-	if c.Gateway.CellKey != "" && (c.Data == "" || errors.Is(err, os.ErrNotExist)) {
+	if c.Gateway.CellKey != "" && (c.Data == "" || c.Data == config.DataOff || errors.Is(err, os.ErrNotExist)) {
 		return datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal()))
 	}
 	return key, err

@@ -116,7 +116,7 @@ func TestThePartsServeApart(t *testing.T) {
 		t.Errorf("a bootstrap with another address warned %q, want %q", &errs, want)
 	}
 	part(t, environ, "broker", "--broker", broker)
-	part(t, append(environ, "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"), "gateway", "--http", gateway, "--https", "off")
+	part(t, append(environ, "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"), "gateway", "--data", t.TempDir(), "--http", gateway, "--https", "off")
 
 	full := made.Keys[len(made.Keys)-1]
 	ask := func(base, key string) (int, string) {

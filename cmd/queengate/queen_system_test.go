@@ -36,7 +36,7 @@ func TestSwitchingFromQueen(t *testing.T) {
 	db, port := pgtest.New(t).Config().ConnConfig, strconv.Itoa(testkit.FreePort(t))
 	settings = strings.NewReplacer("=queengate", "="+db.Database, "6633", port, "/var/lib/queengate", t.TempDir()).Replace(settings)
 	part(t, append(strings.Fields(settings),
-		"PG_HOST="+db.Host, fmt.Sprint("PG_PORT=", db.Port), "PG_USER="+db.User, "PG_PASSWORD="+db.Password, "QUEEN_BIND_ADDR=127.0.0.1"), "broker")
+		"PG_HOST="+db.Host, fmt.Sprint("PG_PORT=", db.Port), "PG_USER="+db.User, "PG_PASSWORD="+db.Password), "broker")
 
 	run := func(script string, wants ...string) {
 		t.Helper()

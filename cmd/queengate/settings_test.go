@@ -42,6 +42,7 @@ Durations, sizes and counts may have [units](./values.md), such as 7d, 32MiB or 
 
 func TestMistakesOfTheCallerAreNamedWithStatus2(t *testing.T) {
 	t.Parallel()
+	badCellKey := []string{"QUEENGATE_GATEWAY_CELL_KEY=hunter2"}
 	for rule, tc := range map[string]struct {
 		args, env []string
 		want      string
@@ -55,7 +56,7 @@ func TestMistakesOfTheCallerAreNamedWithStatus2(t *testing.T) {
 		"half a certificate":             {[]string{"up"}, []string{"QUEENGATE_TLS_CERT=c.pem"}, "tls.cert and tls.key: want both or neither"},
 		"a malformed Redis":              {[]string{"up", "--redis", "http://hunter2@x"}, nil, "redis.url = redacted"},
 		"a malformed PostgreSQL":         {[]string{"up", "--postgres", "postgres://hunter2:bad%zz@x"}, nil, "postgres.dsn = redacted"},
-		"a malformed key, never quoted":  {[]string{"gateway"}, []string{"QUEENGATE_GATEWAY_CELL_KEY=hunter2"}, "gateway.cell_key = redacted"},
+		"a malformed key, never quoted":  {[]string{"gateway", "--data", "off"}, badCellKey, "gateway.cell_key = redacted"},
 		"a malformed encryption key":     {[]string{"broker"}, []string{"QUEENGATE_BROKER_CELL_KEYS=k", "QUEEN_ENCRYPTION_KEY=hunter2"}, "broker.encryption_key = redacted: 7 characters, want 64"},
 		"a malformed old key":            {[]string{"broker"}, []string{"QUEENGATE_BROKER_CELL_KEYS=k", "QUEENGATE_BROKER_ENCRYPTION_READ_KEYS=" + strings.Repeat("0f", 31) + "0e,hunter2"}, "broker.encryption_read_keys[1] = redacted: 7 characters"},
 		"check-config without a command": {[]string{"check-config"}, nil, "usage: queengate check-config"},

@@ -105,8 +105,8 @@ func runUp(ctx context.Context, in *invocation) (ended error) {
 func (u *up) addComponents(ctx context.Context) error {
 	c := u.config
 	c.Broker.Cell, c.Broker.Tenancy, c.Broker.Migrate = demoCell, true, true
-	c.Broker.JWT.Enabled = false // clients use the gateway
-	c.Broker.DrainDelay = 0      // the only gateway stops before the broker
+	c.Broker.JWT.Enabled = conf.Off // clients use the gateway
+	c.Broker.DrainDelay = 0         // the only gateway stops before the broker
 	c.Broker.GatewayURL = u.url("http", "http")
 	c.Broker.SpoolDir = cmp.Or(c.Broker.SpoolDir, u.dir.Path("spool"))
 

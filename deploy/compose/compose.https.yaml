@@ -16,13 +16,13 @@ x-gateway-environment: &https
 
 services:
   gateway-1:
-    environment:
-      <<: *https
-      QUEENGATE_GATEWAY_HTTPS_REDIRECT: "true"
-    # !override drops 127.0.0.1:8080, which would redirect to a name that has no certificate.
+    environment: *https
+    # !override drops 127.0.0.1:8080: Docker forwards it from a bridge address, so this gateway would require HTTPS there.
     ports: !override ["80:8080", "443:8443"]
 
   # Stays private, and keeps serving plain HTTP on 127.0.0.1:8080 and :8081.
   gateway-2:
-    environment: *https
+    environment:
+      <<: *https
+      QUEENGATE_GATEWAY_HTTPS_REDIRECT: "false"
     ports: ["127.0.0.1:8080:8080"]

@@ -64,16 +64,24 @@ func dateOf(t time.Time) *jwt.NumericDate {
 	return &jwt.NumericDate{Time: t}
 }
 
-// isFor reports whether the token is meant for audience. Amazon Cognito's access tokens have no "aud" and name the app
-// client in "client_id" instead.
-func (c *Claims) isFor(audience string) bool {
+// audiences returns whom the token is meant for. Amazon Cognito's access tokens have no "aud" and name the app client in
+// "client_id" instead.
+func (c *Claims) audiences() []string {
 	if len(c.Audience) > 0 {
-		return slices.Contains(c.Audience, audience)
+		return c.Audience
 	}
 	// A claim of another type reads as "", which matches nothing.
-	use, _ := c.Text("token_use")
+	if use, _ := c.Text("token_use"); use != "access" {
+		return nil
+	}
 	client, _ := c.Text("client_id")
-	return use == "access" && client == audience
+	return []string{client}
+}
+
+func (c *Claims) isFor(audience string) bool { return slices.Contains(c.audiences(), audience) }
+
+func (c *Claims) namesAudience() bool {
+	return slices.ContainsFunc(c.audiences(), func(audience string) bool { return audience != "" })
 }
 
 // isScope reports whether a claim holds OAuth scopes: words separated by spaces.

@@ -16,6 +16,7 @@ const (
 	UnknownKey
 	BadSignature
 	BadClaims
+	NoExpiry
 	Expired
 	NotYetValid
 	IssuedInFuture
@@ -26,8 +27,8 @@ const (
 
 // Reasons has all of them in order: for metrics that show zeros.
 var Reasons = []Reason{
-	BadHeader, UnsupportedAlgorithm, UnknownKey, BadSignature, BadClaims, Expired, NotYetValid, IssuedInFuture, WrongIssuer,
-	WrongAudience, KeysUnavailable,
+	BadHeader, UnsupportedAlgorithm, UnknownKey, BadSignature, BadClaims, NoExpiry, Expired, NotYetValid, IssuedInFuture,
+	WrongIssuer, WrongAudience, KeysUnavailable,
 }
 
 var reasonTexts = [...]string{
@@ -36,6 +37,7 @@ var reasonTexts = [...]string{
 	UnknownKey:           "Unknown key ID",
 	BadSignature:         "Invalid token signature",
 	BadClaims:            "Bad token claims",
+	NoExpiry:             "Token has no exp claim, which is required",
 	Expired:              "Token has expired",
 	NotYetValid:          "Token not yet valid",
 	IssuedInFuture:       "Token issued in the future",
@@ -44,7 +46,7 @@ var reasonTexts = [...]string{
 	KeysUnavailable:      "The keys of tokens are not available",
 }
 
-// String returns the text that Queen 1.x uses; it has none for BadClaims.
+// String returns the text that Queen 1.x uses; it has none for BadClaims and NoExpiry.
 func (r Reason) String() string { return reasonTexts[r] }
 
 // Refusal is the error of a token that is not believed.

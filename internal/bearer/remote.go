@@ -14,12 +14,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/wait"
 )
 
 // RemoteConfig describes keys that are fetched. Zero durations take the defaults named.
 type RemoteConfig struct {
-	URL        string        // of a JSON Web Key Set; http or https, without user and password
+	URL        string        // of a JSON Web Key Set; https, or http on loopback; without user and password
 	Source     Source        // where the set comes from instead of URL
 	Algorithms []string      // keys that fit none of them are left out
 	Refresh    time.Duration // 1 h: how often the set is fetched again
@@ -77,6 +78,8 @@ func NewRemote(cfg RemoteConfig) (*Remote, error) {
 			return nil, errors.New("want an address that begins with https:// or http://")
 		case u.User != nil:
 			return nil, errors.New("want an address without user and password")
+		case u.Scheme == "http" && !parse.IsLoopback(u.Hostname()):
+			return nil, errors.New("write https:// instead of http://, which lets anyone on the network path replace the keys")
 		}
 	}
 	if cfg.Refresh < 0 || cfg.Timeout < 0 || cfg.Pause < 0 || cfg.MaxAge < 0 {
@@ -102,9 +105,6 @@ func NewRemote(cfg RemoteConfig) (*Remote, error) {
 // Run fetches the keys at once and then by the interval, a failed fetch sooner: after the pause, doubling up to the
 // interval. It never fails: without keys tokens are refused with KeysUnavailable. It returns when ctx ends.
 func (r *Remote) Run(ctx context.Context) error {
-	if u, err := url.Parse(r.cfg.URL); err == nil && u.Scheme == "http" {
-		r.cfg.Log.Warn("the JWKS is fetched without TLS, which lets an attacker on the path forge tokens; use https", "host", u.Host)
-	}
 	for ctx.Err() == nil {
 		wait.Sleep(ctx, time.Until(r.Tend(ctx, time.Now())))
 	}

@@ -66,7 +66,7 @@ func (is *issuer) remote(t testing.TB, change func(*RemoteConfig)) *Remote {
 // ask verifies a token of the key with the kid, "" for none, at a time.
 func ask(t testing.TB, r *Remote, alg string, key any, kid string, at time.Time) Reason {
 	t.Helper()
-	v := mustNew(t, Config{Algorithms: algorithms, Keys: r, Leeway: MaxLeeway})
+	v := mustNew(t, Config{Audience: "queues", Algorithms: algorithms, Keys: r, Leeway: MaxLeeway})
 	var header []any
 	if kid != "" {
 		header = []any{"kid", kid}
@@ -312,7 +312,7 @@ func TestRunKeepsTheKeysFresh(t *testing.T) {
 		t.Errorf("Run ended with %v", err)
 	}
 	text := log.String()
-	for line, times := range map[string]int{"without TLS": 1, "cannot fetch": 1, "available again": 1, "has changed": 2} {
+	for line, times := range map[string]int{"cannot fetch": 1, "available again": 1, "has changed": 2} {
 		if got := strings.Count(text, line); got != times {
 			t.Errorf("%q is logged %d times, want %d:\n%s", line, got, times, text)
 		}
@@ -339,7 +339,8 @@ func (s *syncBuffer) String() string {
 func TestAddressesOfKeySets(t *testing.T) {
 	t.Parallel()
 	for addr, ok := range map[string]bool{
-		"https://login.example/keys": true, "http://127.0.0.1:1/": true,
+		"https://login.example/keys": true, "http://127.0.0.1:1/": true, "http://localhost/": true, "http://[::1]:1/": true,
+		"http://login.example/keys": false, "http://10.0.0.1/": false, "http://localhost.example/": false,
 		"": false, "login.example/keys": false, "file:///etc/keys": false, "https://": false, "https://ann:hunter2@login.example": false, "%zz": false,
 	} {
 		_, err := NewRemote(RemoteConfig{URL: addr})

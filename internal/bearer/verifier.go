@@ -22,12 +22,11 @@ const (
 
 // Config says which tokens are believed.
 type Config struct {
-	Algorithms    []string      // accepted; at least one, every other is refused
-	Keys          Keys          // where keys come from
-	Issuer        string        // when set, "iss" must be it
-	Audience      string        // when set, "aud" must be it or contain it; for Cognito's access tokens, "client_id"
-	Leeway        time.Duration // 0..MaxLeeway
-	RequireExpiry bool          // refuse tokens without "exp"
+	Algorithms []string      // accepted; at least one, every other is refused
+	Keys       Keys          // where keys come from
+	Issuer     string        // when set, "iss" must be it
+	Audience   string        // "aud" must contain it, or "client_id" of a Cognito access token; if empty, tokens must name none
+	Leeway     time.Duration // 0..MaxLeeway
 }
 
 // Verifier tells genuine tokens from others. Safe for concurrent use.
@@ -64,8 +63,8 @@ func (v *Verifier) accepts(alg any) bool {
 	return ok && slices.Contains(v.cfg.Algorithms, text)
 }
 
-// Verify returns the claims of a token that is genuine and in force at now: exp, nbf and iat count where they stand, with
-// the leeway; issuer and audience where they are configured. Every error is a *Refusal. It may block as Keys does.
+// Verify returns the claims of a token that is genuine and in force at now, with the leeway. The token must have exp, and
+// the issuer and audience that Config describes. Every error is a *Refusal. It may block as Keys does.
 func (v *Verifier) Verify(token string, now time.Time) (*Claims, error) {
 	if len(token) > MaxTokenBytes {
 		return nil, Refuse(BadHeader, errors.New("the token is too long"))
@@ -82,15 +81,16 @@ func (v *Verifier) Verify(token string, now time.Time) (*Claims, error) {
 		return nil, Refuse(BadClaims, errors.New("the payload is no JSON object"))
 	}
 	times := []jwt.ParserOption{jwt.WithLeeway(v.cfg.Leeway), jwt.WithIssuedAt(), jwt.WithTimeFunc(func() time.Time { return now })}
-	if v.cfg.RequireExpiry {
-		times = append(times, jwt.WithExpirationRequired())
-	}
 	if err := jwt.NewValidator(times...).Validate(c); err != nil {
 		return nil, v.refusalOf(t, err)
 	}
 	switch {
+	case c.Expires.IsZero():
+		return nil, Refuse(NoExpiry, nil)
 	case v.cfg.Issuer != "" && c.Issuer != v.cfg.Issuer:
 		return nil, Refuse(WrongIssuer, nil)
+	case v.cfg.Audience == "" && c.namesAudience():
+		return nil, Refuse(WrongAudience, errors.New("the token names an audience, but jwt_audience is not set"))
 	case v.cfg.Audience != "" && !c.isFor(v.cfg.Audience):
 		return nil, Refuse(WrongAudience, nil)
 	}

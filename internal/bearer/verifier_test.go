@@ -45,7 +45,7 @@ func TestEachSetAcceptsItsAlgorithmsAndNoOther(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := mustNew(t, Config{Algorithms: accepted, Keys: every(t)})
+		v := mustNew(t, Config{Audience: "queues", Algorithms: accepted, Keys: every(t)})
 		if want[set] == nil {
 			want[set] = []string{set}
 		}
@@ -80,7 +80,7 @@ func TestAKeyServesItsKindAlone(t *testing.T) {
 		return alg[:2]
 	}
 	for _, holder := range algorithms {
-		v := mustNew(t, Config{Algorithms: algorithms, Keys: Fixed{public(t, holder)}})
+		v := mustNew(t, Config{Audience: "queues", Algorithms: algorithms, Keys: Fixed{public(t, holder)}})
 		for _, alg := range algorithms {
 			_, err := v.Verify(sign(t, alg, signer(alg), goodClaims()), now)
 			expect := UnsupportedAlgorithm
@@ -116,7 +116,7 @@ func TestAPublicKeyIsNoSecret(t *testing.T) {
 		"an RSA key and a secret": Split{Secret: Fixed{good}, Public: Fixed{public(t, "RS256")}},
 		"the zero key":            Fixed{},
 	} {
-		v := mustNew(t, Config{Algorithms: algorithms, Keys: keys})
+		v := mustNew(t, Config{Audience: "queues", Algorithms: algorithms, Keys: keys})
 		for shape, bytes := range shapes {
 			for _, alg := range hsFamily {
 				if _, err := v.Verify(sign(t, alg, bytes, goodClaims(), "kid", "k"), now); err == nil {
@@ -213,8 +213,8 @@ func TestRefusals(t *testing.T) {
 		"expired":                    {hs("exp", at(-30*time.Second)), Expired},
 		"expired within the leeway":  {hs("exp", at(-29*time.Second)), 0},
 		"expired at the epoch":       {hs("exp", 0), Expired},
-		"no exp":                     {hs("exp", nil), 0},
-		"an exp in another case":     {hs("exp", nil, "EXP", at(-time.Hour)), 0}, // another claim
+		"no exp":                     {hs("exp", nil), NoExpiry},
+		"an exp in another case":     {hs("exp", nil, "EXP", at(time.Hour)), NoExpiry}, // another claim
 		"not yet":                    {hs("nbf", at(31*time.Second)), NotYetValid},
 		"not yet, within the leeway": {hs("nbf", at(30*time.Second)), 0},
 		"from the future":            {hs("iat", at(31*time.Second)), IssuedInFuture},
@@ -251,25 +251,35 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func TestExpiryCanBeRequired(t *testing.T) {
+func TestWithoutAnAudienceTokensMustNameNone(t *testing.T) {
 	t.Parallel()
-	v := mustNew(t, Config{Algorithms: hsFamily, Keys: every(t), RequireExpiry: true})
-	if _, err := v.Verify(raw(t, `{"exp":null}`), now); reasonOf(t, err) != BadClaims {
-		t.Errorf("no exp: %v", err)
-	}
-	if _, err := v.Verify(raw(t, fmt.Sprintf(`{"exp":%d}`, now.Unix()+1)), now); err != nil {
-		t.Errorf("with exp: %v", err)
+	v := mustNew(t, Config{Algorithms: hsFamily, Keys: every(t)})
+	for claims, want := range map[string]Reason{
+		`"sub":"ann"`:        0,
+		`"aud":null`:         0,
+		`"aud":[]`:           0,
+		`"aud":""`:           0,
+		`"client_id":"wiki"`: 0,
+		`"aud":"wiki"`:       WrongAudience,
+		`"aud":["","wiki"]`:  WrongAudience,
+		`"token_use":"access","client_id":"wiki"`: WrongAudience,
+	} {
+		_, err := v.Verify(raw(t, fmt.Sprintf(`{"exp":%d,%s}`, now.Unix()+1, claims)), now)
+		if got := reasonOf(t, err); got != want {
+			t.Errorf("%s: got %v, want reason %d", claims, err, want)
+		}
 	}
 }
 
 func TestClaimsAreReadExactly(t *testing.T) {
 	t.Parallel()
-	v := mustNew(t, Config{Algorithms: hsFamily, Keys: every(t)})
-	c, err := v.Verify(raw(t, `{"sub":"ann","Sub":"eve","jti":"7","nbf":1000.5,"aud":"a","role":"x","ROLE":"y","roles":["p","q"],"none":null,"n":1}`), now)
+	v := mustNew(t, Config{Audience: "queues", Algorithms: hsFamily, Keys: every(t)})
+	c, err := v.Verify(raw(t, `{"sub":"ann","Sub":"eve","jti":"7","nbf":1000.5,"exp":4e9,"aud":"queues",
+		"role":"x","ROLE":"y","roles":["p","q"],"none":null,"n":1}`), now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Subject != "ann" || c.ID != "7" || len(c.Audience) != 1 || !c.Expires.IsZero() || c.NotBefore.Unix() != 1000 {
+	if c.Subject != "ann" || c.ID != "7" || len(c.Audience) != 1 || !c.IssuedAt.IsZero() || c.NotBefore.Unix() != 1000 {
 		t.Errorf("%+v", c)
 	}
 	for name, want := range map[string]string{"role": "x", "ROLE": "y", "none": "", "absent": ""} {
@@ -415,7 +425,7 @@ func TestCacheReplacesATokenInPlaceAndDropsExpiredOnes(t *testing.T) {
 }
 
 func FuzzToken(f *testing.F) {
-	v := mustNew(f, Config{Algorithms: sets["auto"], Keys: every(f), Leeway: DefaultLeeway})
+	v := mustNew(f, Config{Audience: "queues", Algorithms: sets["auto"], Keys: every(f), Leeway: DefaultLeeway})
 	good := []string{sign(f, "HS256", []byte(secret), goodClaims()), sign(f, "EdDSA", pairs().ed, goodClaims())}
 	for _, seed := range append(good, "eyJhbGciOiJub25lIn0.e30.", raw(f, "null"), raw(f, `{"exp":1e300}`), "..") {
 		f.Add(seed)
@@ -433,7 +443,7 @@ func FuzzToken(f *testing.F) {
 
 func BenchmarkVerify(b *testing.B) {
 	for _, alg := range []string{"HS256", "RS256", "ES256", "EdDSA"} {
-		v := mustNew(b, Config{Algorithms: []string{alg}, Keys: Fixed{public(b, alg)}})
+		v := mustNew(b, Config{Audience: "queues", Algorithms: []string{alg}, Keys: Fixed{public(b, alg)}})
 		token := sign(b, alg, signer(alg), goodClaims())
 		b.Run(alg, func(b *testing.B) {
 			b.ReportAllocs()

@@ -78,6 +78,21 @@ func (s *Set) Check(rule func() error) {
 	s.checks = append(s.checks, check{s.sections[len(s.sections)-1].commands, rule})
 }
 
+// CheckFor adds a rule that applies to one command only.
+func (s *Set) CheckFor(command string, rule func() error) {
+	s.checks = append(s.checks, check{[]string{command}, rule})
+}
+
+// FromEmptyFile reports whether the setting with this key was read from a file with nothing in it.
+func (s *Set) FromEmptyFile(key string) bool {
+	for t := range s.of("") {
+		if t.key == key {
+			return t.emptyFile
+		}
+	}
+	return false
+}
+
 // Inert names variables of the existing system that have no effect here, for the commands of the current section: Load
 // warns of those that are set, with what is there instead. A * at the end of a name stands for any text.
 func (s *Set) Inert(instead string, names ...string) {
@@ -166,6 +181,35 @@ func (s *Set) Bool(p *bool, key, doc string, opts ...Option) {
 		*p, err = ParseBool(v)
 		return err
 	}, func() string { return strconv.FormatBool(*p) }, opts)
+}
+
+// Switch is a boolean setting whose default depends on other settings.
+type Switch string
+
+// The values of a Switch.
+const (
+	Auto Switch = "auto"
+	On   Switch = "true"
+	Off  Switch = "false"
+)
+
+// Or returns the value that was set, or auto if there is none.
+func (s Switch) Or(auto bool) bool { return s == On || s != Off && auto }
+
+// Switch declares a boolean that may also be auto.
+func (s *Set) Switch(p *Switch, key, doc string, opts ...Option) {
+	s.add(key, doc, "true, false or auto", func(v string) error {
+		if strings.EqualFold(strings.TrimSpace(v), string(Auto)) {
+			*p = Auto
+			return nil
+		}
+		on, err := ParseBool(v)
+		if err != nil {
+			return errors.New("want true, false or auto")
+		}
+		*p = Switch(strconv.FormatBool(on))
+		return nil
+	}, func() string { return string(*p) }, opts)
 }
 
 // ParseBool reads a switch in all its spellings: true and false, 1 and 0, yes and no, on and off, in any case.

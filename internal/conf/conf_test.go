@@ -127,14 +127,14 @@ func TestEveryProblemIsReportedWithKeyValueBoundAndOrigin(t *testing.T) {
 	}
 	got := strings.Split(strings.ReplaceAll(err.Error(), file, "c.yaml"), "\n")
 	want := []string{
-		"environment QUEENGATE_QUOTA_SLOT: no such setting",
-		"list.a: no such setting (c.yaml line 7)",
+		"environment QUEENGATE_QUOTA_SLOT: no such setting; unset it or correct its name",
+		"list.a: no such setting (c.yaml line 7); remove the line or correct its key",
 		"quota.addr = nowhere: want host:port, or off (flag --addr)",
 		"quota.grace = 1h: want 0..1m (environment QUEENGATE_QUOTA_GRACE)",
 		"quota.grace: set twice (c.yaml line 6)",
 		"quota.mode = maybe: want one of enforce, off (c.yaml line 4)",
 		"quota.password: open /nonexistent: no such file or directory (environment QUEENGATE_QUOTA_PASSWORD_FILE)",
-		"quota.slot: no such setting (c.yaml line 3)",
+		"quota.slot: no such setting (c.yaml line 3); remove the line or correct its key",
 		"quota.slots_max = -1: want 1..100 (c.yaml line 2)",
 	}
 	slices.Sort(got)

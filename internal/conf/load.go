@@ -27,6 +27,8 @@ type Request struct {
 // Inert is a variable of the existing system that is set and has no effect here.
 type Inert struct{ Name, Instead string }
 
+var errUnknown = errors.New("no such setting")
+
 // Load fills the settings that command reads. args are the arguments behind the command's name, environ the process's
 // environment. flag.ErrHelp is returned as it is, after usage was written to usage; every other error is the joined
 // list of problems, each with key, value, bound and origin. Extra flags of the command are declared by extra, which
@@ -71,7 +73,9 @@ func (s *Set) Load(command string, args, environ []string, usage io.Writer, extr
 			fmt.Fprintf(usage, "warning: the file of %s is empty (%s)\n", t.key, t.origin)
 		}
 	}
-	if err := errors.Join(problems...); err != nil {
+	// An unknown name leaves all values valid, so the checks still run and one run reports everything to change.
+	if slices.ContainsFunc(problems, func(err error) bool { return err != nil && !errors.Is(err, errUnknown) }) {
+		err := errors.Join(problems...)
 		if env[credentialsVariable] != "" && errors.Is(err, os.ErrPermission) {
 			err = fmt.Errorf("%w\n%s", err, credentialsHint)
 		}
@@ -193,7 +197,7 @@ func (s *Set) fromEnv(env map[string]string) (problems []error) {
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		// The variables of the tests are not settings of the program.
 		if strings.HasPrefix(name, Prefix) && !strings.HasPrefix(name, Prefix+"TEST_") && !known[name] {
-			problems = append(problems, fmt.Errorf("environment %s: no such setting", name))
+			problems = append(problems, fmt.Errorf("environment %s: %w; unset it or correct its name", name, errUnknown))
 		}
 	}
 	return problems
@@ -244,7 +248,7 @@ func (s *Set) fromFile(name string) (problems []error) {
 		case settings[key] == nil && sections[key]:
 			err = fmt.Errorf("%s: this is a section: want \"key: value\" below it, with a plain space after the colon (%s)", key, origin)
 		case settings[key] == nil:
-			err = fmt.Errorf("%s: no such setting (%s)", key, origin)
+			err = fmt.Errorf("%s: %w (%s); remove the line or correct its key", key, errUnknown, origin)
 		default:
 			err = t.take(n.Value, origin)
 		}

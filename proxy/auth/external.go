@@ -207,7 +207,7 @@ func (v *Verifier) parseExternal(i *plans.Issuer, token string, r *Request) (*se
 		keys = src.keys.Known()
 	}
 	tokens, err := bearer.New(bearer.Config{
-		Algorithms: i.Algorithms, Keys: keys, Issuer: i.URL, Audience: i.Audience, Leeway: v.leeway, RequireExpiry: true,
+		Algorithms: i.Algorithms, Keys: keys, Issuer: i.URL, Audience: i.Audience, Leeway: v.leeway,
 	})
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ import (
 // Config says which tokens are believed. Without Keys there are only API keys and the tokens of tenants' issuers.
 type Config struct {
 	Issuer   string          // "iss" of our own tokens, exactly; required when there are keys
-	Audience string          // when set, "aud" of our own tokens must contain it
+	Audience string          // "aud" of our own tokens must contain it; if empty, they must have no "aud"
 	Leeway   time.Duration   // clock difference granted to exp, nbf and iat; 0 means 30 s
 	Keys     []KeyConfig     // several are valid at once, so that keys can be rotated
 	Sessions int             // verified tokens remembered; 0 means 16384; rounded up to a power of two
@@ -44,6 +44,8 @@ type Verifier struct {
 type Request struct {
 	Authorization []byte     // the header's value
 	Remote        netip.Addr // where the request comes from
+	// Claimed holds the addresses for which Remote, a proxy that is not trusted, says it forwards. A key must admit them too.
+	Claimed []netip.Addr
 	// Tenant is that of the cluster which the request names by its host, or on a shared host by the cluster it acts on; nil
 	// for none. Tokens of that tenant's issuers are believed, and of nobody else's.
 	Tenant uuid.UUID
@@ -55,7 +57,7 @@ type Request struct {
 // New returns a Verifier, or all problems of the configuration joined.
 func New(cfg Config) (*Verifier, error) {
 	var errs []error
-	tokens := bearer.Config{Issuer: cfg.Issuer, Audience: cfg.Audience, Leeway: cfg.Leeway, RequireExpiry: true}
+	tokens := bearer.Config{Issuer: cfg.Issuer, Audience: cfg.Audience, Leeway: cfg.Leeway}
 	if tokens.Leeway == 0 {
 		tokens.Leeway = bearer.DefaultLeeway
 	}
@@ -107,6 +109,7 @@ var (
 	errKeyNotYet    = wire.Errorf(wire.Unauthorized, "the API key is not valid yet")
 	errKeyExpired   = wire.Errorf(wire.KeyExpired, "")
 	errAddress      = wire.Errorf(wire.Forbidden, "the API key may not be used from this address")
+	errClaimed      = wire.Errorf(wire.Forbidden, "the API key may not be used from the address in X-Forwarded-For")
 )
 
 // KeyUnknown reports whether e, which came of Verify, says that a key is not in the snapshot. It may be newer.
@@ -138,7 +141,7 @@ func (v *Verifier) OnKeysChanged(f func()) {
 func (v *Verifier) Verify(snap *plans.Snapshot, r Request) (Principal, error) {
 	credential := bearer.Credential(r.Authorization)
 	if isKey(credential) {
-		return verifyKey(snap, credential, r.Remote, r.Now)
+		return verifyKey(snap, credential, &r)
 	}
 	return v.verifyToken(snap, credential, &r)
 }
@@ -165,7 +168,7 @@ func KeyOf(snap *plans.Snapshot, authorization []byte) *plans.Key {
 	return nil
 }
 
-func verifyKey(snap *plans.Snapshot, credential []byte, remote netip.Addr, now time.Time) (Principal, error) {
+func verifyKey(snap *plans.Snapshot, credential []byte, r *Request) (Principal, error) {
 	hash, ok := hashKey(credential)
 	if !ok {
 		return Principal{}, errUnauthorized
@@ -174,12 +177,14 @@ func verifyKey(snap *plans.Snapshot, credential []byte, remote netip.Addr, now t
 	switch {
 	case key == nil:
 		return Principal{}, errKeyUnknown
-	case !key.NotBefore.IsZero() && now.Before(key.NotBefore):
+	case !key.NotBefore.IsZero() && r.Now.Before(key.NotBefore):
 		return Principal{}, errKeyNotYet
-	case !key.ExpiresAt.IsZero() && !now.Before(key.ExpiresAt):
+	case !key.ExpiresAt.IsZero() && !r.Now.Before(key.ExpiresAt):
 		return Principal{}, errKeyExpired
-	case len(key.CIDRs) > 0 && !admits(key.CIDRs, remote):
+	case len(key.CIDRs) > 0 && !admits(key.CIDRs, r.Remote):
 		return Principal{}, errAddress
+	case len(key.CIDRs) > 0 && slices.ContainsFunc(r.Claimed, func(a netip.Addr) bool { return !admits(key.CIDRs, a) }):
+		return Principal{}, errClaimed
 	}
 	return Principal{Key: key, Ends: key.ExpiresAt}, nil
 }

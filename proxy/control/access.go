@@ -16,6 +16,7 @@ import (
 
 	"github.com/queengate/queengate/internal/keyrules"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/wire"
 )
@@ -166,7 +167,7 @@ func (c *call) authenticateClusterKey(rt *route) error {
 	gateway, snap := c.api.opts.Gateway, c.api.opts.Cache.Snapshot()
 	client, _ := netip.ParseAddrPort(c.r.RemoteAddr) // an invalid address matches no CIDR
 	p, err := gateway.Verifier().Verify(snap, auth.Request{
-		Authorization: []byte(c.r.Header.Get("Authorization")), Remote: client.Addr(), Now: time.Now(),
+		Authorization: []byte(c.r.Header.Get("Authorization")), Remote: client.Addr(), Claimed: proxy.ClaimedAddrs(c.r), Now: time.Now(),
 	})
 	if err != nil || p.Key == nil {
 		return cmp.Or[error](err, errUnauthenticated)

@@ -201,7 +201,7 @@ var mayImport = map[string][]string{
 	"cmd/queenctl/internal/yamlfile":  {"internal/parse"},
 
 	// Both sides verify signed tokens; what a token allows is each side's own business.
-	"internal/bearer": {"internal/fair"},
+	"internal/bearer": {"internal/fair", "internal/parse"},
 	// Both sides share what is scarce among tenants.
 	"internal/fair":                       {},
 	"internal/conf":                       {"internal/parse", "internal/textfile"},
@@ -255,7 +255,7 @@ var mayImport = map[string][]string{
 	"internal/netconn/rawio":              {},
 	"internal/multiplex":                  {},
 	"internal/httpkit":                    {"wire", "internal/netconn", "internal/obs", "internal/tracing"},
-	"internal/pg":                         {"wire", "internal/netconn/rawio", "internal/datadir"},
+	"internal/pg":                         {"wire", "internal/netconn/rawio", "internal/datadir", "internal/parse"},
 	"internal/testkit/redistest":          {"internal/testkit"},
 	"internal/testkit/pgtest":             {"migrations", "internal/pg", "internal/embedpg", "internal/testkit"},
 	"internal/controlplane/reconcile":     {"internal/epoch", "internal/kafkawire", "wire", "internal/controlplane/presence", "internal/cellclient", "internal/movewire"},

@@ -50,7 +50,7 @@ func (w *world) startGateway(broker string, variables ...string) (*lone, error) 
 	g.cmd = exec.Command(w.bin, "gateway", "--http", addr[0], "--https", addr[1], "--ops", addr[2])
 	g.cmd.Env = append(launch.Environ(), "QUEENGATE_POSTGRES_DSN="+c.PostgresDSN, "QUEENGATE_LOG_LEVEL=warn",
 		"QUEENGATE_GATEWAY_CELL_KEY="+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})),
-		"QUEENGATE_GATEWAY_BROKERS=local="+broker, "QUEENGATE_GATEWAY_DRAIN_DELAY=0s",
+		"QUEENGATE_GATEWAY_BROKERS=local="+broker, "QUEENGATE_GATEWAY_DRAIN_DELAY=0s", "QUEENGATE_DATA=off",
 		"QUEENGATE_TLS_CERT="+filepath.Join(certs, "localhost.pem"), "QUEENGATE_TLS_KEY="+filepath.Join(certs, "localhost.key"))
 	g.cmd.Env = append(g.cmd.Env, variables...)
 	g.cmd.Stderr = io.MultiWriter(&g.stderr, launch.WatchLog("queengate gateway"))

@@ -133,6 +133,6 @@ func TestComposeKeepsLoopbackOnPlainHTTP(t *testing.T) {
 	t.Parallel()
 	onHost(t, `docker-compose -f deploy/compose/compose.yaml -f deploy/compose/compose.https.yaml config --format json |
 		jq -c '.services["gateway-1", "gateway-2"] | [.environment.QUEENGATE_GATEWAY_HTTPS_REDIRECT, ([.ports[].published] | sort)]'
-		# prints: ["true",["443","80"]]
-		# prints: [null,["8080","8081"]]`, "DOMAIN=mq.example.com", "ACME_EMAIL=ops@example.com")
+		# prints: [null,["443","80"]]
+		# prints: ["false",["8080","8081"]]`, "DOMAIN=mq.example.com", "ACME_EMAIL=ops@example.com")
 }

@@ -241,7 +241,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	}
 	f.key = known
 
-	for rule, data := range map[string]string{"no data folder": "", "a new data folder": t.TempDir()} {
+	for rule, data := range map[string]string{"no data folder": "off", "a new data folder": t.TempDir()} {
 		g := f.stack.NewGateway(t)
 		g.Args = []string{"--http", g.Addr, "--https", "off", "--data", data}
 		if err := g.TryStart(t); err == nil {

@@ -161,4 +161,7 @@ func TestUsageReports(t *testing.T) {
 	op.with(key(c.read), host(c.proc.Credentials.ClusterHost)).want(403, metrics, nil)
 	elsewhere := op.want(201, "POST /clusters/"+c.slug+"/keys", `{"name":"k","scopes":["read"],"allowed_cidrs":["192.0.2.0/24"]}`)
 	op.with(key(elsewhere.text("key"))).want(403, metrics, nil)
+	local := op.want(201, "POST /clusters/"+c.slug+"/keys", `{"name":"l","scopes":["read"],"allowed_cidrs":["127.0.0.0/8"]}`)
+	op.with(key(local.text("key"))).want(200, metrics, nil)
+	op.with(key(local.text("key")), header("X-Forwarded-For", "192.0.2.1")).want(403, metrics, nil)
 }

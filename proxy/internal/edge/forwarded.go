@@ -21,6 +21,10 @@ type Client struct {
 	HTTPS   bool   // it uses TLS, to the gateway or to a trusted proxy
 	Private bool   // it came through a private listener
 	trusted bool   // the connection's peer is a trusted proxy
+
+	// Claimed holds the addresses for which Addr, a proxy on a private network that is not trusted, says it forwards. They
+	// may only restrict the request. An entry that is no IP address is the zero value.
+	Claimed []netip.Addr
 }
 
 // trustedProxies are the networks of load balancers that may report a client's address.
@@ -59,33 +63,81 @@ func (t trustedProxies) inspect(c net.Conn) (trusted, https bool) {
 	return t.contains(addressOf(c)), https
 }
 
-// ApplyForwarded replaces the address and scheme of a trusted proxy with the client's.
+// ApplyForwarded replaces the address and scheme of a trusted proxy with the client's, and sets c.Claimed.
 //
 // Each proxy appends its own peer to X-Forwarded-For, so the client is the last entry that is not a trusted proxy.
-// Entries before that one came from the client and are never parsed.
+// Entries before that one came from the client.
 func (a *Acceptor) ApplyForwarded(h *fasthttp.RequestHeader, c *Client) *wire.Error {
-	if !c.trusted {
+	if !c.trusted && !isInternal(c.Addr) {
 		return nil
 	}
-	if schemes := listHeader(h, fasthttp.HeaderXForwardedProto); len(schemes) > 0 {
-		c.HTTPS = strings.EqualFold(schemes[0], "https") // of the outermost proxy
+	if scheme := forwardedScheme(h); c.trusted && scheme != "" {
+		c.HTTPS = scheme == "https"
 	}
+	trusted, last := c.trusted, c.Addr
 	for _, entry := range slices.Backward(listHeader(h, fasthttp.HeaderXForwardedFor)) {
-		addr, err := netip.ParseAddr(strings.Trim(entry, "[]"))
-		if err != nil {
-			withPort, err := netip.ParseAddrPort(entry)
-			if err != nil {
-				return Malformed("X-Forwarded-For: the entry added by a trusted proxy is not an IP address")
-			}
-			addr = withPort.Addr()
+		addr := parseHop(entry)
+		switch {
+		case trusted && !addr.IsValid():
+			return Malformed("X-Forwarded-For: the entry added by a trusted proxy is not an IP address")
+		case trusted:
+			c.Addr, c.Text = addr, addr.String()
+			trusted = a.proxies.containsHop(addr, netip.Addr{})
+		case isInternal(last):
+			c.Claimed = append(c.Claimed, addr)
+		default:
+			return nil // a proxy on a public address is the tenant's own, and counts as the client
 		}
-		c.Addr = addr.Unmap().WithZone("")
-		c.Text = c.Addr.String()
-		if !a.proxies.containsHop(c.Addr, netip.Addr{}) {
-			break
-		}
+		last = addr
 	}
 	return nil
+}
+
+// parseHop returns the address in an entry of X-Forwarded-For, or the zero value.
+func parseHop(entry string) netip.Addr {
+	addr, err := netip.ParseAddr(strings.Trim(entry, "[]"))
+	if err != nil {
+		withPort, _ := netip.ParseAddrPort(entry)
+		addr = withPort.Addr()
+	}
+	return addr.Unmap().WithZone("")
+}
+
+// sharedAddressSpace (RFC 6598) holds the pods of many Kubernetes clusters.
+var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
+
+// isInternal reports whether an address belongs to this machine or a private network, where the operator's proxies are.
+func isInternal(a netip.Addr) bool {
+	return a.IsLoopback() || a.IsPrivate() || a.IsLinkLocalUnicast() || sharedAddressSpace.Contains(a)
+}
+
+// forwardedScheme returns the scheme that the outermost proxy reports, in lower case, or "".
+func forwardedScheme(h *fasthttp.RequestHeader) string {
+	schemes := listHeader(h, fasthttp.HeaderXForwardedProto)
+	if len(schemes) == 0 {
+		return ""
+	}
+	return strings.ToLower(schemes[0])
+}
+
+// Exposed reports whether a request crossed a network without TLS. It believes an internal proxy about the scheme even
+// if the proxy is not trusted: a client that lies exposes only its own credentials.
+func (c *Client) Exposed(h *fasthttp.RequestHeader) bool {
+	if c.HTTPS || c.Private {
+		return false
+	}
+	if !isInternal(c.Addr) {
+		return true
+	}
+	switch forwardedScheme(h) {
+	case "https":
+		return false
+	case "http":
+		if slices.ContainsFunc(c.Claimed, func(a netip.Addr) bool { return !a.IsLoopback() }) {
+			return true
+		}
+	}
+	return !c.Addr.IsLoopback()
 }
 
 // listHeader returns the comma-separated entries of all lines of a header.

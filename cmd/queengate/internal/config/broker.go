@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/memory"
 	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/wire"
 )
@@ -29,6 +31,7 @@ type Broker struct {
 	Cell             string
 	CellKeys         []string
 	Tenancy          bool
+	Anonymous        bool
 	MaxBodyBytes     int
 	MaxParked        int
 	MaxPendingBytes  int64
@@ -133,7 +136,10 @@ func (c *Broker) declare(s *conf.Set) {
 	s.Bool(&c.Rescue, "rescue", "The database is a restored backup from which clusters are rescued. Retention, timers and bulk replays do not run, and no cluster can be moved or imported into the cell.")
 
 	s.Section("broker", "Broker: trust. `up` configures it automatically.", "broker")
-	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. When off, the broker serves one tenant and needs no credentials unless broker.jwt_enabled is set; use that only on a private network.")
+	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. "+
+		"When off, the broker serves one tenant: with tokens, or on loopback without credentials.")
+	s.Bool(&c.Anonymous, "anonymous", "Let a broker without tenancy and tokens listen beyond loopback and answer to any host name. "+
+		"Everyone who reaches it has full access.")
 	s.String(&c.Cell, "cell", "Slug of the broker's cell.")
 	s.List(&c.CellKeys, "cell_keys", "PEM files with the Ed25519 public keys of the gateways (openssl pkey -pubout); two during a rotation.")
 	s.Check(func() error {
@@ -144,12 +150,31 @@ func (c *Broker) declare(s *conf.Set) {
 	})
 	c.JWT.declare(s)
 	s.Check(func() error {
-		if c.Tenancy && c.JWT.Enabled {
+		if c.Tenancy && c.JWT.Enabled == conf.On {
 			return errors.New("broker.jwt_enabled and broker.tenancy exclude each other: want broker.tenancy off for clients of the broker's own, " +
 				"or clients that come through a gateway, which checks their credentials")
 		}
 		return nil
 	})
+	s.Check(func() error {
+		_, err := c.JWT.Options(nil, c.Tenancy)
+		return errors.Join(err, c.checkExposure())
+	})
+}
+
+// checkExposure refuses a broker that would serve other machines without credentials, unless the operator asks for that.
+func (c *Broker) checkExposure() error {
+	host, _, _ := net.SplitHostPort(c.Addr) // already validated
+	switch {
+	case c.Addr == "":
+		return errors.New("broker.addr = off: a broker needs a TCP address; write `broker.addr: 127.0.0.1:6632` to keep it on this machine")
+	case c.Tenancy, c.JWT.required(c.Tenancy), c.Anonymous, parse.IsLoopback(host):
+		return nil
+	}
+	return fmt.Errorf("broker.addr = %s would serve other machines without credentials: "+
+		"configure tokens with broker.jwt_secret, broker.jwt_public_key or broker.jwt_jwks_url, "+
+		"listen on 127.0.0.1 (QUEEN_BIND_ADDR=127.0.0.1 beside PORT), "+
+		"or write `broker.anonymous: true` (QUEENGATE_BROKER_ANONYMOUS=true)", c.Addr)
 }
 
 // TimelinePath returns the file that records the highest PostgreSQL timeline seen, or "" if there is none.
@@ -163,7 +188,7 @@ func (c *Broker) TimelinePath() string {
 // Keyring returns the keys of payloads at rest, nil when none is configured. Errors never quote a key.
 func (c *Broker) Keyring() (*seal.Ring, error) {
 	var errs []error
-	parse := func(setting, text string) *seal.Key {
+	parseKey := func(setting, text string) *seal.Key {
 		k, err := seal.ParseKey(text)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s = redacted: %w", setting, err))
@@ -172,11 +197,11 @@ func (c *Broker) Keyring() (*seal.Ring, error) {
 	}
 	var active *seal.Key
 	if c.EncryptionKey != "" {
-		active = parse("broker.encryption_key", strings.TrimSpace(c.EncryptionKey.Reveal()))
+		active = parseKey("broker.encryption_key", strings.TrimSpace(c.EncryptionKey.Reveal()))
 	}
 	var more []*seal.Key
 	for i, text := range strings.FieldsFunc(c.ReadKeys.Reveal(), func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
-		more = append(more, parse(fmt.Sprintf("broker.encryption_read_keys[%d]", i), text))
+		more = append(more, parseKey(fmt.Sprintf("broker.encryption_read_keys[%d]", i), text))
 	}
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
@@ -211,10 +236,10 @@ func (c *Broker) ReadCellKeys() (map[string]ed25519.PublicKey, error) {
 // BrokerOptions converts the settings of a broker. The caller adds the gateways' keys.
 func (c *Config) BrokerOptions(log *slog.Logger) (broker.Config, error) {
 	b := &c.Broker
-	clients, jwtErr := b.JWT.Options(log)
+	clients, jwtErr := b.JWT.Options(log, b.Tenancy)
 	keyring, keyErr := b.Keyring()
 	return broker.Config{
-		Version: obs.Version(), Tenancy: b.Tenancy, Cell: b.Cell, JWT: clients,
+		Version: obs.Version(), Tenancy: b.Tenancy, Cell: b.Cell, JWT: clients, Anonymous: b.Anonymous,
 		MaxBodyBytes: b.MaxBodyBytes, MaxParked: b.MaxParked, DrainDelay: b.DrainDelay, DrainTimeout: b.DrainTime,
 		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), EnforceRetryDelay: b.RetryDelay, SubscriptionMode: b.SubscriptionMode,
 		WindowFull: b.WindowBatch, PopTimeout: c.PopTimeout, Hostname: b.Name,

@@ -16,50 +16,59 @@ import (
 
 // JWT holds the settings for clients that call a broker directly, with tokens.
 type JWT struct {
-	Enabled       bool
-	Algorithm     string
-	Secret        conf.Secret
-	PublicKey     string
-	JWKSURL       string
-	JWKSRefresh   time.Duration
-	JWKSTimeout   time.Duration
-	Issuer        string
-	Audience      string
-	ClockSkew     time.Duration
-	RequireExpiry bool
-	RoleClaim     string
-	RolesClaim    string
-	Admin         string
-	ReadWrite     string
-	ReadOnly      string
-	WriteOnly     string
-	SkipPaths     []string
+	Enabled     conf.Switch
+	Algorithm   string
+	Secret      conf.Secret
+	PublicKey   string
+	JWKSURL     string
+	JWKSRefresh time.Duration
+	JWKSTimeout time.Duration
+	Issuer      string
+	Audience    string
+	ClockSkew   time.Duration
+	RoleClaim   string
+	RolesClaim  string
+	Admin       string
+	ReadWrite   string
+	ReadOnly    string
+	WriteOnly   string
+	SkipPaths   []string
+
+	emptySecretFile bool // an empty file must not turn tokens off
 }
 
 func defaultJWT() JWT {
 	return JWT{
-		Algorithm: "HS256", JWKSRefresh: time.Hour, JWKSTimeout: 5 * time.Second, ClockSkew: bearer.DefaultLeeway,
-		RoleClaim: "role", RolesClaim: "roles",
+		Enabled: conf.Auto, Algorithm: "HS256", JWKSRefresh: time.Hour, JWKSTimeout: 5 * time.Second,
+		ClockSkew: bearer.DefaultLeeway, RoleClaim: "role", RolesClaim: "roles",
 		Admin: "admin", ReadWrite: "read-write", ReadOnly: "read-only", WriteOnly: "write-only",
 		SkipPaths: slices.Clone(broker.DefaultSkipPaths),
 	}
 }
 
+// required reports whether clients need tokens. With tenancy, auto leaves them off: the gateway's token is required instead.
+func (c *JWT) required(tenancy bool) bool {
+	hasKey := c.Secret != "" || c.emptySecretFile || c.PublicKey != "" || c.JWKSURL != ""
+	return c.Enabled.Or(hasKey && !tenancy)
+}
+
 func (c *JWT) declare(s *conf.Set) {
 	s.Section("broker", "Broker: direct clients. They authenticate with JWTs instead of using a gateway; broker.tenancy must be off.", "broker")
-	s.Bool(&c.Enabled, "jwt_enabled", "Require a token on every request.", conf.Env("JWT_ENABLED"))
+	s.Switch(&c.Enabled, "jwt_enabled", "Require a token on every request. With auto, a secret, a public key or a JWKS turns this on.",
+		conf.Env("JWT_ENABLED"))
 	s.Enum(&c.Algorithm, "jwt_algorithm", "Accepted signature algorithm of tokens. RS256 includes its family; auto accepts HS256, HS384, HS512, RS256, RS384, RS512 and EdDSA where a key is configured.",
 		bearer.AlgorithmSets(), conf.Env("JWT_ALGORITHM"))
 	s.Secret(&c.Secret, "jwt_secret", "Shared secret of the HS algorithms, at least 32 bytes.", conf.Env("JWT_SECRET"))
-	s.String(&c.PublicKey, "jwt_public_key", "Public key as PEM text, for all key ids; takes precedence over the JWKS.", conf.Env("JWT_PUBLIC_KEY"))
-	s.String(&c.JWKSURL, "jwt_jwks_url", "Address of the issuer's set of public keys (JWKS).", conf.Env("JWT_JWKS_URL"))
+	s.String(&c.PublicKey, "jwt_public_key", "Public key as PEM text, for all key ids, instead of a JWKS.", conf.Env("JWT_PUBLIC_KEY"))
+	s.String(&c.JWKSURL, "jwt_jwks_url", "Address of the issuer's set of public keys (JWKS): https, or http on loopback. "+
+		"It needs broker.jwt_issuer and broker.jwt_audience.", conf.Env("JWT_JWKS_URL"))
 	s.Duration(&c.JWKSRefresh, "jwt_jwks_refresh", "JWKS refresh interval. An unknown key id triggers a fetch, at most every five seconds.",
 		time.Second, 7*24*time.Hour, seconds("JWT_JWKS_REFRESH_INTERVAL", time.Second))
 	s.Duration(&c.JWKSTimeout, "jwt_jwks_timeout", "Timeout of one JWKS fetch.", 10*time.Millisecond, time.Minute, milliseconds("JWT_JWKS_TIMEOUT_MS", 10*time.Millisecond))
 	s.String(&c.Issuer, "jwt_issuer", "Issuer that tokens must have; without one, any.", conf.Env("JWT_ISSUER"))
-	s.String(&c.Audience, "jwt_audience", "Audience that tokens must name; without one, any. For access tokens of Amazon Cognito, the app client id.", conf.Env("JWT_AUDIENCE"))
+	s.String(&c.Audience, "jwt_audience", "Audience that tokens must name. Without it, tokens that name an audience are refused. "+
+		"For access tokens of Amazon Cognito, the app client id.", conf.Env("JWT_AUDIENCE"))
 	s.Duration(&c.ClockSkew, "jwt_clock_skew", "Clock skew allowed for exp, nbf and iat.", 0, bearer.MaxLeeway, seconds("JWT_CLOCK_SKEW", 0))
-	s.Bool(&c.RequireExpiry, "jwt_require_expiry", "Refuse tokens without exp.")
 	s.String(&c.RoleClaim, "jwt_roles_claim", "Claim that holds a single role as a string.", conf.Env("JWT_ROLES_CLAIM"))
 	s.String(&c.RolesClaim, "jwt_roles_array_claim", "Claim that holds a list of roles, in addition to the one in broker.jwt_roles_claim. Either claim may be a path with dots, such as realm_access.roles.", conf.Env("JWT_ROLES_ARRAY_CLAIM"))
 	s.String(&c.Admin, "jwt_role_admin", "Role with full access.", conf.Env("JWT_ROLE_ADMIN"))
@@ -69,15 +78,15 @@ func (c *JWT) declare(s *conf.Set) {
 	s.List(&c.SkipPaths, "jwt_skip_paths", "Paths served without authentication. A trailing slash includes everything below, except for / itself. An empty variable clears the list.",
 		conf.Env("JWT_SKIP_PATHS"), conf.EmptyCounts())
 	s.Check(func() error {
-		_, err := c.Options(nil)
-		return err
+		c.emptySecretFile = s.FromEmptyFile("broker.jwt_secret")
+		return nil
 	})
 }
 
 // Options returns what a broker needs to verify tokens, or nil if they are off. It reports all invalid settings at
 // once. log may be nil.
-func (c *JWT) Options(log *slog.Logger) (*broker.JWT, error) {
-	if !c.Enabled {
+func (c *JWT) Options(log *slog.Logger, tenancy bool) (*broker.JWT, error) {
+	if !c.required(tenancy) {
 		return nil, nil
 	}
 	algs, err := bearer.Algorithms(c.Algorithm)
@@ -98,7 +107,7 @@ func (c *JWT) Options(log *slog.Logger) (*broker.JWT, error) {
 		return nil, err
 	}
 	j.Tokens, err = bearer.New(bearer.Config{
-		Algorithms: accepted, Keys: keys, Issuer: c.Issuer, Audience: c.Audience, Leeway: c.ClockSkew, RequireExpiry: c.RequireExpiry,
+		Algorithms: accepted, Keys: keys, Issuer: c.Issuer, Audience: c.Audience, Leeway: c.ClockSkew,
 	})
 	return j, errors.Join(err, (&broker.Config{JWT: j}).Validate())
 }
@@ -132,13 +141,23 @@ func (c *JWT) keys(log *slog.Logger, algs []string, j *broker.JWT) (keys bearer.
 		}
 		keys.Public = bearer.Fixed{Key: key}
 		accepted = append(accepted, fits...)
-		if c.JWKSURL != "" && log != nil {
-			log.Warn("broker.jwt_jwks_url is not used: broker.jwt_public_key takes precedence")
+		if c.JWKSURL != "" {
+			errs = append(errs, errors.New("broker.jwt_public_key and broker.jwt_jwks_url exclude each other: "+
+				"remove broker.jwt_jwks_url to keep the fixed key, or broker.jwt_public_key to follow the issuer's keys"))
 		}
 	case c.JWKSURL != "":
 		j.Keys, err = bearer.NewRemote(bearer.RemoteConfig{URL: c.JWKSURL, Algorithms: public, Refresh: c.JWKSRefresh, Timeout: c.JWKSTimeout, Log: log})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("broker.jwt_jwks_url: %w", err))
+		}
+		// An issuer's keys also sign the tokens of its other applications, and often those of its other customers.
+		if c.Issuer == "" {
+			errs = append(errs, errors.New("broker.jwt_jwks_url needs an issuer: write `broker.jwt_issuer: ISSUER` (JWT_ISSUER), "+
+				"with the iss of your tokens"))
+		}
+		if c.Audience == "" {
+			errs = append(errs, errors.New("broker.jwt_jwks_url needs an audience: write `broker.jwt_audience: AUDIENCE` (JWT_AUDIENCE), "+
+				"with the aud of your tokens"))
 		}
 		keys.Public = j.Keys
 		accepted = append(accepted, public...)

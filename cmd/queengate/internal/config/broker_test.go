@@ -59,8 +59,8 @@ func TestQueenJWTVariables(t *testing.T) {
 		t.Fatal(err)
 	}
 	j := c.Broker.JWT
-	got := fmt.Sprint(j.Enabled, j.Algorithm, j.Secret.Reveal() == hunter, j.JWKSURL, j.JWKSRefresh, j.JWKSTimeout, j.Issuer, j.Audience, j.ClockSkew,
-		j.RoleClaim, j.RolesClaim, j.Admin, j.ReadWrite, j.ReadOnly, j.WriteOnly, len(j.SkipPaths))
+	got := fmt.Sprint(j.Enabled.Or(false), j.Algorithm, j.Secret.Reveal() == hunter, j.JWKSURL, j.JWKSRefresh, j.JWKSTimeout,
+		j.Issuer, j.Audience, j.ClockSkew, j.RoleClaim, j.RolesClaim, j.Admin, j.ReadWrite, j.ReadOnly, j.WriteOnly, len(j.SkipPaths))
 	want := fmt.Sprint(true, "auto", true, "https://login.example/keys", 10*time.Minute, 1500*time.Millisecond, "idp", "queues", 5*time.Second,
 		"job", "groups", "root", "dev", "eye", "pen", 0)
 	if got != want {

@@ -1,9 +1,10 @@
 // Package config declares the settings of the queengate command, one file per section. Each file holds the section's
-// type, help texts and validation, and converts the values to the options of the package that uses them. It opens no
-// connection. docs/reference/config.md is generated from the help texts (make generate).
+// type, help texts and validation, and converts the values to the options of the package that uses them. Only
+// CheckDatabaseTLS opens connections. docs/reference/config.md is generated from the help texts (make generate).
 package config
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -77,10 +78,13 @@ func defaults() *Config {
 	}
 }
 
+// DataOff is the value of data for a gateway without a data folder.
+const DataOff = "off"
+
 // DataDir returns the data folder: the configured one, else /var/lib/queengate for root and ./data for other users.
 func (c *Config) DataDir() string {
 	switch {
-	case c.Data != "":
+	case c.Data != "" && c.Data != DataOff:
 		return c.Data
 	case os.Geteuid() == 0:
 		return "/var/lib/queengate"
@@ -93,7 +97,22 @@ func settings(c *Config) *conf.Set {
 	s := &conf.Set{}
 
 	s.Section("", "State.", "up", "gateway", "operator-token", "reconcile", "export", "import")
-	s.String(&c.Data, "data", "Data folder. `up` defaults to ./data, or /var/lib/queengate for root. `gateway` has no default; it caches there what it needs to start without the control database or Redis. One folder per process.", conf.Flag("data"))
+	s.String(&c.Data, "data", "Data folder, one per process. `up` defaults to ./data, or /var/lib/queengate for root. "+
+		"`gateway` requires one for unsaved usage and for what it needs to start without the control database or Redis. "+
+		"A gateway with off keeps these in memory, and loses them in a crash.", conf.Flag("data"))
+	s.CheckFor("gateway", func() error {
+		if c.Data == "" {
+			return errors.New("data is missing: write `data: /var/lib/queengate/gateway` (QUEENGATE_DATA), a folder for this gateway alone, " +
+				"or `data: off` to lose unsaved usage in a crash")
+		}
+		return nil
+	})
+	s.CheckFor("up", func() error {
+		if c.Data == DataOff {
+			return errors.New("data = off: `up` needs a folder; remove the setting, or write `data: ./off` for a folder of that name")
+		}
+		return nil
+	})
 
 	s.Section("", "Client addresses.", "up", "gateway")
 	s.Addr(&c.HTTP, "http", "Listen address for plain HTTP.", conf.Flag("http"), address("QUEEN_PROXY_PORT", "QUEEN_PROXY_BIND_ADDR", "6711"))

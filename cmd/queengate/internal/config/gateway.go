@@ -67,7 +67,8 @@ func (c *Gateway) declare(s *conf.Set) {
 	})
 	s.Duration(&c.WipeSettle, "wipe_settle", "Delay before a deleted cluster's cell is checked once more; brokers flush buffered data within two minutes.", 0, 24*time.Hour)
 	s.String(&c.JWTIssuer, "jwt_issuer", "Issuer that session tokens must name. Required with gateway.jwt_secret, gateway.jwt_public_key or gateway.jwt_keys.", conf.Env("QUEEN_PROXY_JWT_ISS"))
-	s.String(&c.JWTAudience, "jwt_audience", "Audience that session tokens must name; without one, any.", conf.Env("QUEEN_PROXY_JWT_AUD"))
+	s.String(&c.JWTAudience, "jwt_audience", "Audience that session tokens must name. Without it, tokens that name an audience are refused.",
+		conf.Env("QUEEN_PROXY_JWT_AUD"))
 	s.Secret(&c.JWTSecret, "jwt_secret", "HS256 secret of session tokens, at least 32 bytes.", conf.Env("QUEEN_PROXY_JWT_SECRET"))
 	s.String(&c.JWTPublicKey, "jwt_public_key", "Public key of session tokens without a key id, as PEM text: Ed25519 (EdDSA) or RSA (RS256).", conf.Env("QUEEN_PROXY_JWT_ED25519_PUB_PEM"))
 	s.List(&c.JWTKeys, "jwt_keys", "Public keys of session tokens by their key id, as KID=FILE: PEM of Ed25519 (EdDSA) or RSA (RS256); two during a rotation.")
@@ -186,6 +187,9 @@ func (c *Config) ProxyOptions() (proxy.Config, error) {
 		MaxBodyBytes: g.MaxBodyBytes, MaxConns: g.MaxConns, MaxInFlight: g.MaxInFlight,
 		LongPollMax: g.LongPollMax, PopTimeout: c.PopTimeout, DrainDelay: g.DrainDelay, DrainTime: g.DrainTime,
 	}
+	// The local CA of `up` does not count: other machines do not trust it.
+	hasCertificate := c.TLSCert != "" || len(c.TLSPairs) > 0 || c.ACME.Email != ""
+	cfg.RequireHTTPS = g.Edge.Redirect.Or(hasCertificate && c.HTTPS != "")
 	edgeErr := g.Edge.apply(&cfg)
 	return cfg, errors.Join(brokersErr, edgeErr)
 }

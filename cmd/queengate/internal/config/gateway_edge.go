@@ -19,13 +19,15 @@ type Edge struct {
 	MaxClusterConns int
 	MaxAuthFailures int
 	HSTS            time.Duration
-	Redirect        bool
+	Redirect        conf.Switch
 	RedirectPort    int
 }
 
 const year = 365 * 24 * time.Hour
 
-var defaultEdge = Edge{MaxHeadBytes: 16 << 10, MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, RedirectPort: 443}
+var defaultEdge = Edge{
+	MaxHeadBytes: 16 << 10, MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, Redirect: conf.Auto,
+}
 
 func (c *Edge) declare(s *conf.Set) {
 	s.Section("gateway", "Gateway: public edge. See docs/operations/edge.md.", "up", "gateway")
@@ -36,8 +38,10 @@ func (c *Edge) declare(s *conf.Set) {
 	conf.Int(s, &c.MaxClusterConns, "max_cluster_conns", "Maximum open connections per cluster.", 1, 1_000_000)
 	conf.Int(s, &c.MaxAuthFailures, "max_auth_failures", "Invalid credentials per minute and client address before further ones are delayed and, for keys, answered with 429; 0 turns this off. Valid credentials always pass.", 0, 1_000_000)
 	s.Duration(&c.HSTS, "hsts", "max-age of the Strict-Transport-Security header on HTTPS responses; 0 omits the header.", 0, 2*year)
-	s.Bool(&c.Redirect, "https_redirect", "Redirect plain HTTP requests to HTTPS, except ACME challenges.")
-	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that gateway.https_redirect points to.", 1, 65535)
+	s.Switch(&c.Redirect, "https_redirect", "Require HTTPS from other machines: redirect plain requests for pages, and refuse the rest. "+
+		"With auto, a configured certificate or ACME turns this on.")
+	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that gateway.https_redirect points to. "+
+		"With 0 it is 443, or the port of https for a request that names a port other than 80.", 0, 65535)
 	s.Check(func() error { return c.apply(new(proxy.Config)) })
 }
 
@@ -52,9 +56,7 @@ func (c *Edge) apply(to *proxy.Config) error {
 	}
 	to.ProxyProtocol, to.MaxAuthFailures, to.HSTS = c.ProxyProtocol, c.MaxAuthFailures, c.HSTS
 	to.MaxAddressConns, to.MaxClusterConns, to.MaxHeadBytes = c.MaxAddressConns, c.MaxClusterConns, c.MaxHeadBytes
-	if c.Redirect {
-		to.RedirectPort = c.RedirectPort
-	}
+	to.RedirectPort = c.RedirectPort
 	return nil
 }
 

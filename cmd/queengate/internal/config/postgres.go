@@ -1,8 +1,10 @@
 package config
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/internal/conf"
@@ -19,11 +21,15 @@ type Database struct {
 // tlsAddressed leaves TLS to the sslmode of the address.
 const tlsAddressed = "address"
 
+var databaseCommands = []string{"up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile", "export", "import"}
+
 func (c *Config) declarePostgres(s *conf.Set) {
-	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile", "export", "import")
+	s.Section("postgres", "Databases.", databaseCommands...)
 	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), queenBrokerDatabase.address())
 	tlsModes := []string{tlsAddressed, string(pg.TLSOff), string(pg.TLSInsecure), string(pg.TLSVerify)}
-	const tlsMeaning = "TLS to PostgreSQL: follow the address's sslmode, turn it off, accept any certificate, or verify certificate and host name. Must not contradict the address."
+	const tlsMeaning = "TLS to PostgreSQL: follow the address's sslmode, turn it off, accept any certificate, " +
+		"or verify certificate and host name. Must not contradict the address. " +
+		"Without an sslmode, every host except localhost, loopback IP addresses and sockets is verified."
 	s.Enum(&c.Postgres.TLS, "tls", tlsMeaning, tlsModes, queenBrokerDatabase.tls())
 	s.Text(&c.Postgres.CA, "tls_ca", "CA certificates to trust instead of the system's, as PEM text; implies tls = verify.", conf.Env("PG_SSL_ROOT_CERT"))
 	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys), if it differs from postgres.dsn.", queenProxyDatabase.address())
@@ -49,6 +55,29 @@ func (c *Config) QueueDatabase() pg.Config {
 	at := c.Postgres.Conn()
 	at.StatementTimeout = c.StatementTimeout
 	return at
+}
+
+// CheckDatabaseTLS asks the database servers of a command whether they pass the default verification; see pg.CheckTLS.
+func (c *Config) CheckDatabaseTLS(ctx context.Context, command string) error {
+	check := func(key string, d Database) error {
+		if d.DSN == "" {
+			return nil
+		}
+		// Loading reports an invalid address.
+		if err := pg.CheckTLS(ctx, d.Conn()); errors.Is(err, pg.ErrUnverified) {
+			return fmt.Errorf("postgres.%sdsn: %w", key, err)
+		}
+		return nil
+	}
+	switch {
+	case !slices.Contains(databaseCommands, command):
+		return nil
+	case command == "broker":
+		return check("", c.Postgres)
+	case command == "gateway" && c.Control.DSN != "":
+		return check("control_", c.Control)
+	}
+	return errors.Join(check("", c.Postgres), check("control_", c.Control))
 }
 
 // Conn returns the connection options.

@@ -139,17 +139,14 @@ type queenDatabase struct {
 	prefix               string
 	host, password, name string   // defaults
 	names                []string // variables that name the database; the first one set wins
-	ownTLS, ownCA        string   // Queengate's own TLS variables
 }
 
 var (
 	queenBrokerDatabase = queenDatabase{
 		prefix: "PG_", host: "localhost", password: "postgres", name: "postgres", names: []string{"PG_DATABASE", "PG_DB"},
-		ownTLS: "QUEENGATE_POSTGRES_TLS", ownCA: "QUEENGATE_POSTGRES_TLS_CA",
 	}
 	queenProxyDatabase = queenDatabase{
 		prefix: "PXDB_", name: "queen_proxy", names: []string{"PXDB_DB"},
-		ownTLS: "QUEENGATE_POSTGRES_CONTROL_TLS", ownCA: "QUEENGATE_POSTGRES_CONTROL_TLS_CA",
 	}
 )
 
@@ -160,7 +157,7 @@ func (d queenDatabase) address() conf.Option {
 	return conf.EnvFunc(d.dsn, append(names, d.names...)...)
 }
 
-// dsn builds an address from the variables. If none of them mentions TLS, it is off, as in Queen.
+// dsn builds an address from the variables.
 func (d queenDatabase) dsn(get func(string) string) (string, error) {
 	host, port := cmp.Or(strings.TrimSpace(get(d.variable("HOST"))), d.host), cmp.Or(strings.TrimSpace(get(d.variable("PORT"))), "5432")
 	if host == "" {
@@ -190,9 +187,6 @@ func (d queenDatabase) dsn(get func(string) string) (string, error) {
 			hosts[i] = net.JoinHostPort(strings.TrimSpace(h), port)
 		}
 		u.Host = strings.Join(hosts, ",")
-	}
-	if get(d.variable("USE_SSL"))+get(d.ownTLS)+get(d.ownCA)+get(d.ownCA+"_FILE") == "" {
-		more.Set("sslmode", "disable")
 	}
 	u.RawQuery = more.Encode()
 	return u.String(), nil

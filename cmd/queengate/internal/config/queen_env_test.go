@@ -142,19 +142,19 @@ func TestQueenVariablesKeepTheirMeaning(t *testing.T) {
 		"the other word for new":                 {"DEFAULT_SUBSCRIPTION_MODE=new-only", func(c *Config) any { return c.Broker.SubscriptionMode }, "new"},
 		"a database, all by default": {
 			"PG_USER=u", func(c *Config) any { return c.Postgres.DSN.Reveal() },
-			"postgres://u:postgres@localhost:5432/postgres?sslmode=disable",
+			"postgres://u:postgres@localhost:5432/postgres",
 		},
 		"the first name of a database": {
 			"PG_HOST=h PG_DB=b PG_DATABASE=a", func(c *Config) any { return c.Postgres.DSN.Reveal() },
-			"postgres://postgres:postgres@h:5432/a?sslmode=disable",
+			"postgres://postgres:postgres@h:5432/a",
 		},
 		"several hosts": {
 			"PG_HOST=a,b PG_PORT=6000", func(c *Config) any { return c.Postgres.DSN.Reveal() },
-			"postgres://postgres:postgres@a:6000,b:6000/postgres?sslmode=disable",
+			"postgres://postgres:postgres@a:6000,b:6000/postgres",
 		},
 		"a socket": {
 			"PG_HOST=/run/pg", func(c *Config) any { return c.Postgres.DSN.Reveal() },
-			"postgres://postgres:postgres@/postgres?host=%2Frun%2Fpg&port=5432&sslmode=disable",
+			"postgres://postgres:postgres@/postgres?host=%2Frun%2Fpg&port=5432",
 		},
 		"a mesh that is switched off": {"QUEEN_SYNC_ENABLED=no QUEEN_MESH_PEERS=a,b QUEEN_SYNC_SECRET=0123456789abcdef", func(c *Config) any { return len(c.Mesh.Peers) }, 0},
 		"a mesh":                      {"QUEEN_UDP_PEERS=a,b QUEEN_SYNC_SECRET=0123456789abcdef", func(c *Config) any { return len(c.Mesh.Peers) }, 2},
@@ -218,6 +218,7 @@ func TestAStartWarnsOfVariablesWithoutEffect(t *testing.T) {
 		c := defaults()
 		req, err := settings(c).Load(command, nil, []string{
 			"QUEEN_HOTLIST=true", "QUEEN_VEGAS_BETA=1", "QUEEN_SWEEPER=", "QUEENGATE_BROKER_CELL_KEYS=k", "QUEENGATE_GATEWAY_CELL_KEY=k",
+			"QUEENGATE_DATA=data",
 		}, io.Discard, nil)
 		if command != "gateway" && err != nil {
 			t.Errorf("%s: %v", command, err)
@@ -255,7 +256,7 @@ func TestQueenVariablesBecomeAddresses(t *testing.T) {
 	for name, is := range map[string][2]string{
 		"broker.addr":              {c.Broker.Addr, "0.0.0.0:7000"},
 		"postgres.dsn":             {c.Postgres.DSN.Reveal(), "postgres://queen:p%40ss%2Fword@db.example:5432/mq"},
-		"postgres.control_dsn":     {c.ControlDatabase().DSN.Reveal(), "postgres://postgres:@control.example:5432/queen_proxy?sslmode=disable"},
+		"postgres.control_dsn":     {c.ControlDatabase().DSN.Reveal(), "postgres://postgres:@control.example:5432/queen_proxy"},
 		"broker.subscription_mode": {c.Broker.SubscriptionMode, "all"},
 		"gateway.drain_time":       {c.Gateway.DrainTime.String(), "1.5s"},
 	} {
