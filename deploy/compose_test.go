@@ -179,6 +179,14 @@ func TestComposeRunsTheProgramAsItWants(t *testing.T) {
 	}
 }
 
+func TestGrafanaHasNoAdmin(t *testing.T) {
+	t.Parallel()
+	env := compose(t).Services["grafana"].Environment
+	if env["GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION"] != "true" || env["GF_AUTH_ANONYMOUS_ORG_ROLE"] != "Viewer" {
+		t.Errorf("Grafana would create its default admin, or let visitors edit: %v", env)
+	}
+}
+
 func TestPartsOfComposeFindEachOther(t *testing.T) {
 	t.Parallel()
 	c := compose(t)

@@ -75,7 +75,7 @@ x-gateway-environment: &gateway-environment
   QUEENGATE_GATEWAY_SHARED_HOSTS: localhost,127.0.0.1,::1,gateway-1,gateway-2
   QUEENGATE_GATEWAY_CELL_KEY_FILE: /run/secrets/cell.key
   QUEENGATE_ACME_STORAGE_KEYS_FILE: /run/secrets/acme.storage_keys
-  # What it starts with while the control database is away.
+  # Unsaved usage, and the cache for a start without the control database.
   QUEENGATE_DATA: /var/lib/queengate/gateway
   QUEENGATE_GATEWAY_DRAIN_DELAY: 5s
   QUEENGATE_GATEWAY_DRAIN_TIME: 25s
@@ -228,7 +228,9 @@ services:
     restart: unless-stopped
     logging: *rotated
     environment:
-      # It listens on this machine only; who opens it further sets a password here.
+      # It listens on this machine only, and has no account: the dashboards come from files.
+      GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/queengate-broker.json
