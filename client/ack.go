@@ -16,7 +16,7 @@ import (
 type Status string
 
 const (
-	Completed Status = "completed" // done: the cursor moves past it, and past all before it in its partition
+	Completed Status = "completed" // done: the cursor moves past it
 	Failed    Status = "failed"    // deliver again, and charge an attempt; beyond the queue's limit it becomes a dead letter
 	Released  Status = "retry"     // deliver again and charge nothing
 	Rejected  Status = "dlq"       // make it a dead letter now
@@ -112,12 +112,16 @@ func (c *Client) Release(ctx context.Context, messages ...Message) error {
 }
 
 func (c *Client) settleAll(ctx context.Context, status Status, reason string, messages []Message) error {
+	_, err := c.Settle(ctx, withStatus(status, reason, messages)...)
+	return err
+}
+
+func withStatus(status Status, reason string, messages []Message) []Settlement {
 	list := make([]Settlement, len(messages))
 	for i := range messages {
 		list[i] = Settlement{Message: &messages[i], Status: status, Reason: reason}
 	}
-	_, err := c.Settle(ctx, list...)
-	return err
+	return list
 }
 
 // ack is a Settlement on the wire.
@@ -156,10 +160,11 @@ func (s *Settlement) repeatable() bool { return s.Message.LeaseID != "" || s.Sta
 // at most [wire.MaxAcks].
 //
 // In an ordered partition the earliest message that is not completed decides: completions before it count, those after it
-// do not, and the rest of the lease is delivered again. On an unordered queue each message gets its own result. On both, a
-// completion also completes the earlier messages of its partition in that pop, unless the call reports them otherwise.
+// do not, and the rest of the lease is delivered again. On an unordered queue each message gets its own result.
 //
-// When some were not carried out, the results come with an [*AckError]; any other error is an [*Error] of the whole call.
+// The earlier messages of a partition in that pop must be completed already, or be part of the call. Otherwise it sends
+// nothing and returns an error. When some were not carried out, the results come with an [*AckError]; a failed request is an
+// [*Error].
 //
 // A consumer of this client does not settle again what its handler has settled, here or in a transaction.
 func (c *Client) Settle(ctx context.Context, list ...Settlement) ([]AckResult, error) {
@@ -167,6 +172,10 @@ func (c *Client) Settle(ctx context.Context, list ...Settlement) ([]AckResult, e
 	if err != nil {
 		return nil, err
 	}
+	if err := batches.check(list, false); err != nil {
+		return nil, err
+	}
+	batches.complete(list) // their work is done even if this request fails, so a later ack may cover them
 	all := append(slices.Clip(list), reports...)
 	leased, finish := c.trackSettlements(all)
 	results, err := leased.settle(ctx, all)
@@ -182,6 +191,11 @@ func (c *Client) Settle(ctx context.Context, list ...Settlement) ([]AckResult, e
 		return notApplied, nil
 	})
 	results = results[:min(len(list), len(results))]
+	for i, r := range results {
+		if r.LeaseReleased || r.Code == wire.InvalidLease {
+			batches.forget(leaseKey{list[i].Message.LeaseID, list[i].Message.PartitionID})
+		}
+	}
 	if e, ok := errors.AsType[*AckError](err); ok {
 		e.Results = results
 	}
@@ -302,5 +316,6 @@ func (c *Client) extend(ctx context.Context, leaseID string, d time.Duration, on
 	if !answer.Success {
 		return time.Time{}, leaseLoss(answer.CancelledOffset)
 	}
+	batches.extend(leaseID, max(d, time.Until(answer.ExpiresAt)))
 	return answer.ExpiresAt, nil
 }

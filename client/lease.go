@@ -50,8 +50,10 @@ func (d *delivery) register() (unregister func()) {
 	for id, p := range d.partitions {
 		d.c.leased.Store(leaseKey{leaseID, id}, p)
 	}
+	batches.add(d.messages, d.o.Lease)
 	return func() {
 		for id := range d.partitions {
+			batches.forget(leaseKey{leaseID, id})
 			d.c.leased.Delete(leaseKey{leaseID, id})
 			deferring.Delete(leaseKey{leaseID, id})
 		}

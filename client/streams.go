@@ -103,6 +103,7 @@ func postStream[T any](ctx context.Context, c *Client, route string, body any, w
 type Cycle struct {
 	c    *Client
 	body cycleBody
+	acks []Settlement
 	err  error
 }
 
@@ -135,7 +136,9 @@ func (s *Stream) Cycle(messages []Message) *Cycle {
 		return &Cycle{err: errors.New("a cycle needs messages of exactly one partition")}
 	}
 	last := messages[len(messages)-1]
-	return s.newCycle(last.PartitionID, last.Group, cycleAck{last.TransactionID, last.LeaseID, len(messages)})
+	cycle := s.newCycle(last.PartitionID, last.Group, cycleAck{last.TransactionID, last.LeaseID, len(messages)})
+	cycle.acks = withStatus(Completed, "", slices.Clone(messages))
+	return cycle
 }
 
 // Flush starts a step without messages, under a lease from [Stream.Claim].
@@ -183,10 +186,16 @@ func (c *Cycle) Commit(ctx context.Context) (result wire.CycleResult, err error)
 	if c.err != nil {
 		return result, c.err
 	}
+	if err := batches.check(c.acks, c.body.Release); err != nil {
+		return result, err
+	}
 	ctx, span := c.c.startSend(ctx, c.c.toTrace(c.body.Items, nil)...)
 	r, err := c.c.ask(ctx, &call{method: "POST", path: "/streams/v1/cycle", body: c.body, repeatable: true, writes: jobResources(c.body.Items...)}, &result)
 	if err == nil && !result.Success {
 		err = &TransactionError{Reason: "cycle_rejected", Code: result.Code, Message: result.Error, Index: -1, Unsure: r.unsure}
+	}
+	if err == nil {
+		batches.complete(c.acks)
 	}
 	span.end(err)
 	return result, err

@@ -54,11 +54,7 @@ func (t *Transaction) Push(items ...Item) *Transaction {
 
 // Ack adds messages as completed.
 func (t *Transaction) Ack(messages ...Message) *Transaction {
-	list := make([]Settlement, len(messages))
-	for i := range messages {
-		list[i] = Settlement{Message: &messages[i], Status: Completed}
-	}
-	return t.Settle(list...)
+	return t.Settle(withStatus(Completed, "", messages)...)
 }
 
 // Settle adds settlements, which obey the rules of [Client.Settle] and may be of different groups and leases.
@@ -161,6 +157,9 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 	if err != nil {
 		return TransactionResult{}, err
 	}
+	if err := batches.check(t.settled, false); err != nil {
+		return TransactionResult{}, err
+	}
 	ctx, span := t.startCommit(ctx)
 	leased, finish := t.c.trackSettlements(append(slices.Clip(t.settled), reports...))
 	var result TransactionResult
@@ -183,6 +182,9 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		}
 		return notApplied, nil
 	})
+	if err == nil {
+		batches.settled(t.settled)
+	}
 	span.endCommit(err)
 	return result, err
 }

@@ -18,10 +18,10 @@ func TestAHandlersTransactionOmitsOnlyImpliedAcks(t *testing.T) {
 	}{
 		"the whole batch":    {func(l []Settlement) []Settlement { return l }, "15"},
 		"its beginning":      {func(l []Settlement) []Settlement { return l[:4] }, "14"},
-		"a gap":              {func(l []Settlement) []Settlement { return slices.Delete(l, 2, 3) }, "1245"},
+		"a gap":              {func(l []Settlement) []Settlement { return slices.Delete(l, 2, 3) }, ""}, // refused
 		"another order":      {func(l []Settlement) []Settlement { slices.Reverse(l); return l }, "54321"},
 		"a failure":          {func(l []Settlement) []Settlement { l[2].Status = Failed; return l }, "12345"},
-		"another lease":      {func(l []Settlement) []Settlement { l[2].Message.LeaseID = "other"; return l }, "12345"},
+		"another lease":      {func(l []Settlement) []Settlement { l[2].Message.LeaseID = "other"; return l }, ""}, // refused
 		"a changed id":       {func(l []Settlement) []Settlement { l[2].Message.TransactionID = "x"; return l }, "12x45"},
 		"an unordered queue": {func(l []Settlement) []Settlement { l[0].Message.Unordered = true; return l }, "12345"},
 	} {
