@@ -118,9 +118,8 @@ func ackNamesGroup(s *session) {
 
 func groupStart(s *session) {
 	s.seed("Default", "old")
-	// The Go client keeps its released behaviour, which is the server's default.
-	if s.sdk.Name != "go" {
-		s.fail("consume", fields{"group": "g"}, "invalid_argument", "none")
+	for _, op := range []string{"consume", "pop"} {
+		s.fail(op, fields{"group": "g"}, "invalid_argument", "none")
 	}
 	equal(s, "messages", len(do[[]any](s, "pop", group(fields{"from": "new"}))), 0)
 	s.seed("Default", "new")

@@ -61,6 +61,8 @@ var scenarios = []scenario{
 	{"lease lost before a commit", leaseLostBeforeCommit, 0},
 	{"failure inside a batch", failureInsideBatch, 0},
 	{"no ack ahead of unfinished work", noAckAhead, 0},
+	{"no settling ahead of a popped message", noSettlingAhead, 0},
+	{"handler returns a generator", generatorFailsItsJob, everyRuntime},
 	{"ack names its group", ackNamesGroup, 0},
 	{"group start", groupStart, 0},
 	{"worker keeps crashing", workerKeepsCrashing, slow},
@@ -179,6 +181,7 @@ var scenarios = []scenario{
 	{"locks", locks, 0},
 	{"dead letters", deadLetters, 0},
 	{"queue settings", queueSettings, 0},
+	{"a retention period takes effect alone", periodTakesEffectAlone, 0},
 	{"load command", loadCommand, 0},
 }
 

@@ -40,9 +40,9 @@ type command struct {
 		Spool          *bool
 		Tracing        *bool
 	}
-	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text   string
-	Raw, Ack, Numbers, Stubborn, Ordered, IncludeStack                    bool
-	Batch, Concurrency, Partitions, PayloadBytes, Buffer, Delivery, Count int
+	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text        string
+	Raw, Ack, Numbers, Stubborn, Ordered, IncludeStack                         bool
+	Batch, Concurrency, Partitions, PayloadBytes, Buffer, Delivery, Count, Use int
 
 	WaitMs, DelayMs, TTLMs, LeaseMs, BackoffMs, TimeoutMs, StopTimeoutMs, DurationMs millis
 
@@ -52,7 +52,7 @@ type command struct {
 	Items   []item
 	Item    item
 	Steps   []command
-	Options client.QueueOptions
+	Options queueChanges
 	Value   json.RawMessage
 	Expect  *int64
 	Delta   int64

@@ -37,6 +37,22 @@ func (c *command) toItem(i item) client.Item {
 	}
 }
 
+// queueChanges has the protocol's names for the retention periods.
+type queueChanges struct {
+	client.QueueOptions
+	RetentionSeconds, CompletedRetentionSeconds *int
+}
+
+func (q queueChanges) options() client.QueueOptions {
+	if q.RetentionSeconds != nil {
+		q.Retention = new(time.Duration(*q.RetentionSeconds) * time.Second)
+	}
+	if q.CompletedRetentionSeconds != nil {
+		q.CompletedRetention = new(time.Duration(*q.CompletedRetentionSeconds) * time.Second)
+	}
+	return q.QueueOptions
+}
+
 func (c *command) timer() client.Timer {
 	t := client.Timer{Key: c.Key, Delay: c.DelayMs.duration(), Item: c.toItem(c.Item)}
 	t.At, t.Item.At = t.Item.At, time.Time{}
@@ -86,7 +102,7 @@ func (s *session) run(ctx context.Context) (any, error) {
 			o.Namespace = s.NS
 		}
 		messages, err := c.Pop(ctx, s.Queue, o)
-		s.popped.Store(&messages)
+		s.popped.Store(new(messages[min(s.Use, len(messages)):]))
 		if err == nil && s.Ack {
 			err = c.Ack(ctx, messages...)
 		}
@@ -107,7 +123,7 @@ func (s *session) run(ctx context.Context) (any, error) {
 		r, err := s.transaction(s.Steps).AckAndCommit(ctx)
 		return object{"alreadyDone": r.AlreadyDone, "skipped": r.Skipped}, err
 	case "configure":
-		o, err := c.Configure(ctx, s.Queue, s.Options)
+		o, err := c.Configure(ctx, s.Queue, s.Options.options())
 		return object{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries, "rateLimit": o.RateLimit}, err
 	case "schedule":
 		_, err := c.Schedule(ctx, s.timer())

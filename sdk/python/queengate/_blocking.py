@@ -19,7 +19,7 @@ from ._delivery import BaseMessage, Start
 from ._errors import Duration, PushResult, invalid
 from ._fetch import FetchResult
 from ._fork import reset_after_fork
-from ._handler import check_payload
+from ._handler import check_payload, check_result
 from ._jobs import AsyncJobs, Job, JobState
 from ._kv import AsyncKV, AsyncLock, Entry
 from ._lease import Delivery
@@ -223,8 +223,10 @@ class Queue(_Handle, Generic[T]):
         def call(message: Message[T], span: Span) -> None:
             span.activate()
             check_payload(message)
-            if (result := handler(message)) is not None and inspect.isawaitable(result):
-                raise invalid(needs_async)
+            if (result := handler(message)) is not None:
+                check_result(result)
+                if inspect.isawaitable(result):
+                    raise invalid(needs_async)
 
         def call_each(run: Run) -> None:
             while True:

@@ -4,6 +4,7 @@ import asyncio
 import math
 import traceback
 from contextlib import suppress
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
 from ._clock import Alarm, now
@@ -22,6 +23,12 @@ def check_payload(message: BaseMessage[Any]) -> None:
         message.data
     except Exception as error:
         raise Reject(f"cannot decode the payload: {error!r}") from error
+
+
+def check_result(result: object) -> None:
+    """Fails a handler or task whose code has not run, because calling it has only created a generator."""
+    if isinstance(result, (GeneratorType, AsyncGeneratorType)):
+        raise TypeError("the handler returned a generator, whose code never runs; use a function without yield")
 
 
 class HandlerRunner:

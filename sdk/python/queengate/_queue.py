@@ -17,9 +17,9 @@ from ._backoff import default_backoff
 from ._codec import JSON, Codec, encode_array, encode_object, encode_payload
 from ._consumer import STOP_TIMEOUT, Consumer
 from ._delivery import BaseMessage, Start, check_pop, extend, pop, pop_path, pop_query, settle
-from ._errors import Duration, PushResult, invalid, seconds
+from ._errors import Duration, NotFoundError, PushResult, invalid, seconds
 from ._fetch import FetchResult, fetch
-from ._handler import check_payload
+from ._handler import check_payload, check_result
 from ._jobs import AsyncJobs
 from ._kv import AsyncKV, AsyncLock
 from ._lease import Ack, Delivery, split_leases
@@ -27,7 +27,7 @@ from ._overwrites import Overwrite, write_newest
 from ._push import AsyncBatcher, DedupUntil, Headers, Item, after_earlier_writes, encode_item, push_all, untraced_request
 from ._run import Run
 from ._schedules import AsyncSchedules
-from ._settings import QueueSettings, decode_settings, encode_settings
+from ._settings import QueueSettings, decode_settings, encode_settings, sets_retention, with_retention_switch
 from ._shared_pushes import push_in_order
 from ._subscription import Subscription
 from ._transaction import AsyncMessage, AsyncTransaction, encode_timer, timer_delay
@@ -271,7 +271,7 @@ class AsyncQueue(Generic[T]):
         self, *, lease: Duration | None = None, retry_limit: int | None = None, max_deliveries: int | None = None,
         retry_backoff: Duration | None = None, retry_backoff_max: Duration | None = None,
         dedup_window: Duration | None = None, delivery_delay: Duration | None = None,
-        retention_enabled: bool | None = None, retention: Duration | None = None,
+        retention: Duration | None = None,
         completed_retention: Duration | None = None, encryption_enabled: bool | None = None,
         namespace: str | None = None, task: str | None = None, unordered: bool | None = None,
         max_batch: int | None = None, max_leases: int | None = None, retain_completed: Duration | None = None,
@@ -279,18 +279,21 @@ class AsyncQueue(Generic[T]):
     ) -> QueueSettings:
         """Creates the queue if needed, changes the given settings and keeps the others. Returns all of them.
 
-        `retain_completed` deletes messages of that age once every group has completed them. It sets `completed_retention`
-        and `retention_enabled`, which also puts the queue's `retention` into effect if it has one.
+        `retention` deletes messages of that age, read or not. `completed_retention`, or `retain_completed`, deletes them
+        once every group has completed them. Each takes effect alone, and 0 turns it off.
         `rate_limit` is a text such as "10/s" or "100/15m", and "" removes it.
         """
         if retain_completed is not None:
-            if completed_retention is not None or retention_enabled is False:
-                raise invalid("retain_completed sets completed_retention and retention_enabled; omit those")
+            if completed_retention is not None:
+                raise invalid("give either retain_completed or completed_retention")
             if not seconds(retain_completed, "retain_completed"):
                 raise invalid("retain_completed must be positive; completed_retention=0 keeps completed messages")
-            retention_enabled, completed_retention = True, retain_completed
-        body = encode_object(queue=self.name, mode="merge", options=encode_settings(locals()))
+            completed_retention = retain_completed
+        changes = encode_settings(locals())
         async with self._transport.in_order([("queue", self.name)]):
+            if sets_retention(changes):
+                changes = with_retention_switch(changes, await self._stored_options())
+            body = encode_object(queue=self.name, mode="merge", options=changes)
             options = (await self._transport.request("POST", "configure", body)).body["options"]
         return decode_settings(options)
 
@@ -317,6 +320,14 @@ class AsyncQueue(Generic[T]):
     async def resume(self, *, group: str | None = None) -> None:
         """Undoes `pause`. It also succeeds if the group is not paused."""
         await self._post_to_group(group, "resume")
+
+    async def _stored_options(self) -> Mapping[str, Any]:
+        try:
+            response = await self._transport.request("GET", path("resources", "queues", self.name, limit=1))
+        except NotFoundError:
+            return {}
+        options: Mapping[str, Any] = response.body["options"]
+        return options
 
     async def _post_to_group(self, group: str | None, action: str) -> None:
         name = "__QUEUE_MODE__" if group is None else group
@@ -345,7 +356,8 @@ class AsyncQueue(Generic[T]):
             message = AsyncMessage(run.delivery, self._decode_payload, self._transport)
             check_payload(message)
             if inspect.isawaitable(result := handler(message)):
-                await result
+                result = await result
+            check_result(result)
 
         return handle
 

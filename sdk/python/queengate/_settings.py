@@ -26,11 +26,10 @@ class QueueSettings:
     """How long a transaction id is remembered."""
     delivery_delay: timedelta
     """How long each message waits before its first delivery."""
-    retention_enabled: bool
     retention: timedelta
-    """With `retention_enabled`, the age at which messages are deleted, consumed or not."""
+    """The age at which messages are deleted, consumed or not; 0 means never."""
     completed_retention: timedelta
-    """With `retention_enabled`, the age at which consumed messages are deleted."""
+    """The age at which consumed messages are deleted; 0 means never."""
     encryption_enabled: bool
     namespace: str
     task: str
@@ -49,12 +48,13 @@ OPTIONS = {
     "lease": ("leaseTime", 1), "retry_limit": ("retryLimit", 0), "max_deliveries": ("maxDeliveries", 0),
     "retry_backoff": ("retryBackoffMs", 1000), "retry_backoff_max": ("retryBackoffMaxMs", 1000),
     "dedup_window": ("dedupWindowSeconds", 1), "delivery_delay": ("delayedProcessing", 1),
-    "retention_enabled": ("retentionEnabled", 0), "retention": ("retentionSeconds", 1),
+    "retention": ("retentionSeconds", 1),
     "completed_retention": ("completedRetentionSeconds", 1), "encryption_enabled": ("encryptionEnabled", 0),
     "namespace": ("namespace", 0), "task": ("task", 0),
     "unordered": ("unordered", 0), "max_batch": ("maxBatch", 0), "max_leases": ("maxLeases", 0),
     "rate_limit": ("rateLimit", 0),
 }
+_PERIODS = ("retentionSeconds", "completedRetentionSeconds")
 
 
 def encode_settings(arguments: Mapping[str, Any]) -> dict[str, object]:
@@ -62,7 +62,22 @@ def encode_settings(arguments: Mapping[str, Any]) -> dict[str, object]:
             for name, (option, scale) in OPTIONS.items() if (value := arguments[name]) is not None}
 
 
+def sets_retention(changes: Mapping[str, object]) -> bool:
+    return any(changes.get(period) for period in _PERIODS)
+
+
+def with_retention_switch(changes: Mapping[str, object], stored: Mapping[str, Any]) -> dict[str, object]:
+    """The server has one switch for both periods. An inactive period is cleared, or it would begin to delete messages."""
+    return {**inactive_periods(stored), **changes, "retentionEnabled": True}
+
+
+def inactive_periods(options: Mapping[str, Any]) -> dict[str, int]:
+    """Returns 0 for each period that is stored but has no effect."""
+    return {} if options.get("retentionEnabled") else {period: 0 for period in _PERIODS if options.get(period)}
+
+
 def decode_settings(options: Mapping[str, Any]) -> QueueSettings:
+    options = {**options, **inactive_periods(options)}
     values: dict[str, Any] = {name: timedelta(seconds=options[option] / scale) if scale else options[option]
                               for name, (option, scale) in OPTIONS.items() if option in options}
     return QueueSettings(**values)

@@ -8,6 +8,7 @@ from ._delivery import BaseMessage
 from ._errors import NotFoundError, PermissionDeniedError, UnavailableError
 from ._queue import AsyncQueue
 from ._retry import ONLY_429
+from ._settings import inactive_periods
 from ._transport import path
 
 _RETAIN_COMPLETED = 3600
@@ -36,7 +37,8 @@ class TaskQueues:
         with suppress(UnavailableError):
             try:
                 response = await transport.request("GET", target, retry=transport.retry(ONLY_429))
-                if not response.body["options"].get(option):
+                options = response.body["options"]
+                if not options.get(option) or option in inactive_periods(options):
                     self._report(queue, advice(queue.name))
             except NotFoundError:
                 try:

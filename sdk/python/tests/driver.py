@@ -189,7 +189,8 @@ class Command(logging.Handler):
             case "batch":
                 return await self.batch(await call(queue.batcher, linger=60))
             case "pop":
-                messages = self.state.popped = await call(queue.pop, **reading, **options(c, wait="waitMs", lease="leaseMs"))
+                messages = await call(queue.pop, **reading, **options(c, wait="waitMs", lease="leaseMs"))
+                self.state.popped = messages[c.get("use", 0):]
                 if c.get("ack"):
                     await call(queue.ack, *messages)
                 return [message_fields(message) for message in messages]
@@ -220,7 +221,8 @@ class Command(logging.Handler):
                         "skipped": [{"queue": push.queue, "transactionId": push.transaction_id} for push in tx.skipped]}
             case "configure":
                 changes = options(c["options"], retry_limit="retryLimit", max_deliveries="maxDeliveries",
-                                  unordered="unordered", max_batch="maxBatch", max_leases="maxLeases", rate_limit="rateLimit")
+                                  unordered="unordered", max_batch="maxBatch", max_leases="maxLeases", rate_limit="rateLimit",
+                                  retention="retentionSeconds", completed_retention="completedRetentionSeconds")
                 settings = await call(queue.configure, **changes)
                 return {"retryLimit": settings.retry_limit, "maxDeliveries": settings.max_deliveries,
                         "rateLimit": settings.rate_limit}
@@ -416,6 +418,8 @@ class Async(Command):
                 raise
             reply = await waiting
         raise_reply(reply)
+        if reply["action"] == "generator":
+            return (each async for each in asyncio.StreamReader())
         if reply["action"] == "pushEach":
             await self.push_in_handler(reply)
         if reply["action"] == "commit":
@@ -467,6 +471,8 @@ class Blocking(Command):
                 raise RuntimeError("cancelled")
         reply = pending.result()
         raise_reply(reply)
+        if reply["action"] == "generator":
+            return (each for each in ())
         if reply["action"] == "pushEach":
             asyncio.run_coroutine_threadsafe(self.push_in_handler(reply), self.loop).result()
         if reply["action"] == "commit":

@@ -128,18 +128,17 @@ class WireTest(unittest.TestCase):
         changes = dict(
             lease=timedelta(seconds=5), retry_limit=0, max_deliveries=4, retry_backoff=timedelta(milliseconds=1500),
             retry_backoff_max=timedelta(minutes=1), dedup_window=timedelta(hours=2), delivery_delay=timedelta(seconds=1),
-            retention_enabled=True, retention=timedelta(hours=3), completed_retention=timedelta(hours=1),
+            retention=timedelta(hours=3), completed_retention=timedelta(hours=1),
             encryption_enabled=False, namespace="shop", task="bill", unordered=True, max_batch=2, max_leases=3,
             rate_limit="10/s")
         self.assertEqual(vars(self.queue.configure(**changes)), changes)
         self.assertEqual(vars(self.queue.settings()), changes)
 
     def test_one_argument_enables_completed_retention(self):
-        before = self.queue.configure(retry_limit=7, completed_retention=5)
-        self.assertFalse(before.retention_enabled)
+        before = self.queue.configure(retry_limit=7)
         self.assertEqual(vars(self.queue.configure(retain_completed=60)),
-                         {**vars(before), "retention_enabled": True, "completed_retention": timedelta(minutes=1)})
-        for wrong in ({"retain_completed": 0}, {"retention_enabled": False}, {"completed_retention": 1}):
+                         {**vars(before), "completed_retention": timedelta(minutes=1)})
+        for wrong in ({"retain_completed": 0}, {"completed_retention": 1}):
             self.assertRaises(InvalidRequestError, self.queue.configure, **{"retain_completed": 1, **wrong})
 
     def test_timers(self):

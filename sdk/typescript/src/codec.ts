@@ -1,6 +1,7 @@
+import { mark, stringifyExact } from './bigint.js';
 import { describe, invalidArgument, isError } from './errors.js';
 
-/** Converts payloads to and from JSON text. Use one for numbers that a JavaScript `number` would round. */
+/** Converts payloads to and from JSON text. Use one for decimals that a `number` would round, or for your own types. */
 export interface Codec<T> {
   encode(value: T): string;
   decode(json: string): T;
@@ -8,7 +9,7 @@ export interface Codec<T> {
 
 /** How a queue converts its payloads. A consumer dead-letters a message for which `codec.decode` or `parse` throws. */
 export interface PayloadOptions<T> {
-  /** Replaces `JSON.stringify` and `JSON.parse`. */
+  /** Replaces the default conversion, which is JSON with `bigint` for integers that a `number` would round. */
   codec?: Codec<T>;
   /** Validates a received payload, as a schema library's `parse` does. */
   parse?: (value: unknown) => T;
@@ -19,6 +20,7 @@ const UNPAIRED_SURROGATE = /(?<!\\)(?:\\\\)*\\ud[89a-f]/;
 
 /** A replacer for `JSON.stringify`. `value` is the result of any `toJSON`; `this[key]` is the original. */
 function refuseLossyValue(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  if (typeof value === 'bigint') return mark(value);
   const loss = describeLoss(value, this, key);
   if (loss) throw new TypeError(key ? `${JSON.stringify(key)} is ${loss}` : `the value is ${loss}`);
   return value;
@@ -67,7 +69,7 @@ function typeName(value: unknown): string {
 
 /** A replacer makes `JSON.stringify` slower, and a string needs none. */
 function stringify(value: unknown): string | undefined {
-  return typeof value === 'string' ? JSON.stringify(value) : JSON.stringify(value, refuseLossyValue);
+  return typeof value === 'string' ? JSON.stringify(value) : stringifyExact(value, refuseLossyValue);
 }
 
 /** Returns JSON text. It refuses values that `JSON.stringify` would silently change or that the server would refuse. */

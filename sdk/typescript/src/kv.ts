@@ -1,3 +1,4 @@
+import { parseExact } from './bigint.js';
 import { encode } from './codec.js';
 import { checkOptions } from './options.js';
 import { writeNewest } from './overwrites.js';
@@ -61,7 +62,10 @@ export class KV<T = unknown> {
     return this.#write({ op: 'put', key, value, expect: options.expect, ...expiry(options) }, options);
   }
 
-  /** Adds to a number, which starts at 0. It is not applied if the result would be outside `min` and `max`. */
+  /**
+   * Adds to a number, which starts at 0. It is not applied if the result would be outside `min` and `max`. Beyond 2^53,
+   * the result can be a `bigint`.
+   */
   async incr(key: string, delta: number, options: IncrOptions): Promise<KVWrite<number>> {
     checkOptions(options, 'ttlMs', 'min', 'max', 'signal');
     return this.#write({ op: 'incr', key, delta, min: options.min, max: options.max, ...expiry(options) }, options);
@@ -109,7 +113,7 @@ export class KV<T = unknown> {
       send: (signal) => transport.operate('/kv', json, false, { signal }),
       replaced: (newer) => ({
         ...newer,
-        value: 'value' in newer ? (JSON.parse(json) as wire.KVOperation).value : undefined,
+        value: 'value' in newer ? (parseExact(json) as wire.KVOperation).value : undefined,
         // No `expect` may match this version. Versions only rise, and 0 would mean an absent key.
         version: newer.version - 1 || Number.MAX_SAFE_INTEGER,
       }),

@@ -4,39 +4,31 @@ import { consume } from './consumer/consumer.js';
 import { type ConsumeOptions, createContext } from './consumer/context.js';
 import type { Handler } from './consumer/handler.js';
 import { DeadLetters } from './dead-letters.js';
-import { invalidArgument, InvalidRequestError } from './errors.js';
+import { invalidArgument, InvalidRequestError, QueengateError } from './errors.js';
 import { type Item, PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { Jobs } from './jobs.js';
 import { PoppedMessage, rangeOf } from './message.js';
 import { checkOptions, signalOf } from './options.js';
 import { pop, type PopOptions, READ_OPTIONS, toLeases } from './pop.js';
 import { encodeItem, requireStored, storeInOrder } from './push.js';
+import {
+  type QueueChanges,
+  type QueueSettings,
+  setsRetention,
+  toOptions,
+  toSettings,
+  withRetentionSwitch,
+} from './settings.js';
 import type { SharedPushes } from './shared-pushes.js';
-import { seconds } from './time.js';
 import { Timers } from './timers.js';
 import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 import { resource } from './write-order.js';
 
-export type QueueSettings = wire.QueueOptions;
-
-export interface QueueChanges extends Partial<QueueSettings> {
-  /**
-   * Deletes messages of this age once every group has completed them. It sets `completedRetentionSeconds` and
-   * `retentionEnabled`, which also puts the queue's `retentionSeconds` into effect if it has one.
-   */
-  completedRetentionMs?: number;
-}
-
-function toSettings(changes: QueueChanges): Partial<QueueSettings> {
-  const { completedRetentionMs, ...settings } = changes;
-  if (completedRetentionMs === undefined) return changes;
-  if (settings.completedRetentionSeconds !== undefined || settings.retentionEnabled === false) {
-    throw invalidArgument('completedRetentionMs sets completedRetentionSeconds and retentionEnabled; omit those');
-  }
-  const completedRetentionSeconds = seconds('completedRetentionMs', completedRetentionMs);
-  return { ...settings, retentionEnabled: true, completedRetentionSeconds };
+function noneIfMissing(error: unknown): Partial<wire.QueueOptions> {
+  if (error instanceof QueengateError && error.status === 404) return {};
+  throw error;
 }
 
 /** A queue whose payloads have the type `T`. The first push creates it. */
@@ -137,24 +129,31 @@ export class Queue<T = unknown> {
    */
   async configure(changes: QueueChanges, options: CallOptions = {}): Promise<QueueSettings> {
     const signal = signalOf(options);
-    const settings = toSettings(changes);
-    const body = encode({ queue: this.name, mode: 'merge', options: settings });
-    const writes = [resource('queue', this.name)];
-    const call = { method: 'POST', path: '/configure', body, repeatable: true, writes, signal } as const;
-    const result = (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
+    const settings = toOptions(changes);
+    const result = await this.#transport.inOrder({ writes: [resource('queue', this.name)], signal }, async () => {
+      const stored = setsRetention(settings) ? await this.#storedOptions(signal).catch(noneIfMissing) : undefined;
+      const merged = stored ? withRetentionSwitch(settings, stored) : settings;
+      const body = encode({ queue: this.name, mode: 'merge', options: merged });
+      const call = { method: 'POST', path: '/configure', body, repeatable: true, signal } as const;
+      return (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
+    });
     // The server ignores settings that it does not know, such as misspelled ones.
     const ignored = Object.entries<unknown>(settings).find(([name, value]) => value !== undefined && !(name in result));
     if (ignored) {
       const message = `the server has no setting ${JSON.stringify(ignored[0])}; it applied the others`;
       throw new InvalidRequestError(message, { code: 'invalid_argument', outcome: 'unknown' });
     }
-    return result;
+    return toSettings(result);
   }
 
   async settings(options: CallOptions = {}): Promise<QueueSettings> {
-    const signal = signalOf(options);
+    return toSettings(await this.#storedOptions(signalOf(options)));
+  }
+
+  async #storedOptions(signal: AbortSignal | undefined): Promise<wire.QueueOptions> {
     const path = `/resources/queues/${segment(this.name)}`;
-    return (await this.#transport.send<wire.QueueDetail>({ method: 'GET', path, signal })).body.options;
+    return (await this.#transport.send<wire.QueueDetail>({ method: 'GET', path, query: { limit: 1 }, signal })).body
+      .options;
   }
 
   /**

@@ -1,3 +1,4 @@
+import { parseExact } from './bigint.js';
 import { type Codec, decode, encode, fromBase64, type PayloadOptions, toBase64 } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
 import { newTransactionId } from './id.js';
@@ -112,7 +113,7 @@ export class Timers<T> {
       throw new QueengateError('cannot read a timer that was scheduled with payloadZstd', { code: 'invalid_response' });
     }
     const json = fromBase64(body.payload);
-    return { ...toTimer(body), data: decode(this.payload, JSON.parse(json), json) };
+    return { ...toTimer(body), data: decode(this.payload, parseExact(json), json) };
   }
 
   /** Iterates over the pending timers, ordered by key. */

@@ -1,3 +1,4 @@
+import { parseExact } from './bigint.js';
 import { now, runFakeTicksDuring, startTimer } from './clock.js';
 import {
   AuthenticationError,
@@ -365,7 +366,7 @@ function parseResponse<T>(
   const requestId = headers.get('x-queen-request-id') ?? undefined;
   let body: unknown;
   try {
-    body = JSON.parse(text);
+    body = parseExact(text);
   } catch {
     // An empty response, or the error page of a proxy.
   }

@@ -334,7 +334,9 @@ export interface QueueOptions {
   /** Milliseconds that a waiting pop holds out for a fuller batch. */
   minPopWaitTime: number;
   retentionEnabled: boolean;
+  /** The age at which messages are deleted, read or not; 0 for never. */
   retentionSeconds: number;
+  /** The age at which messages are deleted once every group has completed them; 0 for never. */
   completedRetentionSeconds: number;
   maxWaitTimeSeconds: number;
   /** With this and `dlqAfterMaxRetries` off, a message that runs out of retries is dropped. */

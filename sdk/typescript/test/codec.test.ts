@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
+import { parseExact } from '../src/bigint.js';
+import { encode } from '../src/codec.js';
 import { encodeItem } from '../src/push.js';
 
 let state = 1;
@@ -33,5 +35,41 @@ void it('refuses a name that JSON would lose or the server would refuse', () => 
     assert.throws(() => encodeItem('q', 1, { partition: name }), invalid);
     assert.throws(() => encodeItem('q', 1, { headers: { key: name } }), invalid);
     assert.throws(() => encodeItem('q', name, {}), invalid);
+  }
+});
+
+void it('decodes an integer as bigint only if a number would change its digits', () => {
+  const cases: [string, unknown][] = [
+    ['9007199254740992', 9007199254740992],
+    ['9007199254740993', 9007199254740993n],
+    ['-9007199254740993', -9007199254740993n],
+    ['1152921504606847000', 1152921504606847000],
+    ['1152921504606846976', 2n ** 60n],
+    ['1000000000000000000000', 10n ** 21n],
+    ['9007199254740993.5', 9007199254740994],
+    ['0.9007199254740993', 0.9007199254740993],
+    ['9007199254740993e0', 9007199254740992],
+    ['1e-0000000000000001', 0.1],
+    ['"9007199254740993"', '9007199254740993'],
+  ];
+  for (const [json, value] of cases) {
+    for (let indent = 0; indent < 20; indent++) assert.equal(parseExact(' '.repeat(indent) + json), value);
+  }
+  assert.throws(() => parseExact('["a, 9007199254740993'), SyntaxError);
+});
+
+void it('decodes the values that it has encoded', () => {
+  const lookalike = () => text() + pick(':9007199254740993,', '[ 9007199254740993', '') + text();
+  const value = (depth: number): unknown =>
+    pick<() => unknown>(
+      () => pick(9007199254740993n, -(10n ** 30n), 2n ** 64n),
+      () => pick(0, 0.30000000000000004, 2 ** 53, 2 ** 60, 1e21, null),
+      lookalike,
+      () => (depth ? [value(depth - 1), value(depth - 1), value(depth - 1)] : []),
+      () => (depth ? { [lookalike()]: value(depth - 1), ['__proto__']: value(depth - 1) } : {}),
+    )();
+  for (let n = 0; n < 5000; n++) {
+    const original = value(3);
+    assert.deepEqual(parseExact(encode(original)), original);
   }
 });

@@ -115,7 +115,11 @@ async function collect<T, U>(iterable: AsyncIterable<T>, map: (value: T) => U): 
   return all;
 }
 
-async function handle(qg: Queengate, { id, stubborn }: Command, message: Message): Promise<void> {
+async function* neverRuns(): AsyncGenerator<null> {
+  yield await Promise.resolve(null);
+}
+
+async function handle(qg: Queengate, { id, stubborn }: Command, message: Message): Promise<unknown> {
   const delivery = ++deliveries;
   const text = () => (message.jobCancelled ? 'job' : '');
   const reply = await new Promise<Reply>((resolve, reject) => {
@@ -131,6 +135,7 @@ async function handle(qg: Queengate, { id, stubborn }: Command, message: Message
   if (reply.action === 'reject') throw new Reject(reply.text);
   if (reply.action === 'later') throw new Later(reply.delayMs);
   if (reply.action === 'hold') throw new Later(reply.delayMs, { holdPartition: true });
+  if (reply.action === 'generator') return neverRuns();
   if (reply.action === 'pushEach') {
     const failed = (await pushEach(qg.queue(reply.queue), reply)).find((result) => 'error' in result);
     if (failed) throw new Error(JSON.stringify(failed));
@@ -246,7 +251,7 @@ async function run(c: Command): Promise<unknown> {
     }
     case 'pop': {
       const messages = await queue.pop({ ...subscription, batch: c.batch, waitMs: c.waitMs, leaseMs: c.leaseMs });
-      state.popped = messages[0];
+      state.popped = messages[c.use ?? 0];
       if (c.ack) await queue.ack(messages);
       return messages.map(messageFields);
     }

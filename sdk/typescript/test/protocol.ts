@@ -29,7 +29,7 @@ export interface Step {
 
 export interface Reply {
   delivery: number;
-  action: 'return' | 'throw' | 'crash' | 'reject' | 'later' | 'hold' | 'commit' | 'pushEach';
+  action: 'return' | 'generator' | 'throw' | 'crash' | 'reject' | 'later' | 'hold' | 'commit' | 'pushEach';
   queue: string;
   items: Item[];
   concurrency?: number;
@@ -62,6 +62,7 @@ export interface Command extends Omit<Step, 'queue'> {
   batch?: number;
   waitMs?: number;
   ack?: boolean;
+  use?: number;
   concurrency?: number;
   leaseMs?: number;
   backoffMs?: number;

@@ -136,13 +136,37 @@ await describe('the SDK', { concurrency: true }, () => {
 
   void it('enables completed retention with one setting, and keeps the others', async () => {
     const queue = qg.queue(crypto.randomUUID());
-    const before = await queue.configure({ retryLimit: 7, completedRetentionSeconds: 5 });
-    assert.equal(before.retentionEnabled, false);
+    const before = await queue.configure({ retryLimit: 7 });
     const after = await queue.configure({ completedRetentionMs: 60_000 });
-    assert.deepEqual(after, { ...before, retentionEnabled: true, completedRetentionSeconds: 60 });
+    assert.deepEqual(after, { ...before, completedRetentionSeconds: 60 });
     for (const wrong of [{ completedRetentionMs: 0 }, { retentionEnabled: false }, { completedRetentionSeconds: 1 }]) {
       await assert.rejects(queue.configure({ completedRetentionMs: 1000, ...wrong }), invalid);
     }
+  });
+
+  void it('keeps the digits of large integers wherever it stores JSON', async () => {
+    const data = { id: 9007199254740993n, others: [-(2n ** 64n), 1e21, 0.1, '9007199254740993'] };
+    const name = crypto.randomUUID();
+    const queue = qg.queue(name);
+    const kv = qg.kv(name);
+    await queue.push(data);
+    const [first] = await queue.pop({ waitMs: 30_000 });
+    assert.deepEqual(first?.data, data);
+    await first.commit((tx) => {
+      tx.push(queue, first.data);
+      tx.put(name, 'committed', first.data, { ttlMs: 60_000 });
+    });
+    for await (const job of queue.jobs.list('waiting')) assert.deepEqual(job.data, data);
+    const [forwarded] = await queue.pop({ waitMs: 30_000 });
+    assert.deepEqual(forwarded?.data, data);
+    await forwarded.reject('dead');
+    assert.deepEqual((await queue.deadLetters.list().next()).value?.data, data);
+    assert.deepEqual((await kv.get('committed'))?.value, data);
+    assert.deepEqual((await kv.put('put', data, { ttlMs: 60_000 })).value, data);
+    await queue.timers.schedule('timer', data, { delayMs: 3_600_000 });
+    assert.deepEqual((await queue.timers.get('timer'))?.data, data);
+    await qg.schedules.put(name, { queue: name, cron: '0 0 1 1 *', data });
+    assert.deepEqual((await qg.schedules.get(name))?.data, data);
   });
 
   void it('retries a message whose commit fails after the handler has returned', async () => {
@@ -297,7 +321,7 @@ await describe('the SDK', { concurrency: true }, () => {
     const queue = qg.queue(crypto.randomUUID());
     assert.throws(() => connect({ url: 'localhost:8080' }), InvalidRequestError);
     for (const name of ['', '..', '\ud83d']) assert.throws(() => qg.queue(name), invalid);
-    for (const payload of [new Map(), 1n, { '\ud83d': 1 }]) await assert.rejects(queue.push(payload), invalid);
+    for (const payload of [new Map(), NaN, { '\ud83d': 1 }]) await assert.rejects(queue.push(payload), invalid);
     await queue.push('\\ud83d is only text');
     const twoValues = qg.queue(queue.name, { codec: { encode: () => '1},{"payload":2', decode: String } });
     await assert.rejects(twoValues.push(''), invalid);

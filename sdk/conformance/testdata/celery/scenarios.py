@@ -203,7 +203,7 @@ class Settings(Scenario):
 
     def restricted_key(self):
         self.queue.configure(unordered=True)
-        self.qg.queue("celery.broadcast").configure(retention_enabled=True, retention=300)
+        self.qg.queue("celery.broadcast").configure(retention=300)
         worker = self.worker("--queues=celery")
         self.assertEqual(chord([add.s(1, 2), retry_twice.s()], describe.s())().get(PATIENCE), "[3, 2]")
         delayed = note.apply_async(["revoked"], countdown=DAY)

@@ -44,7 +44,8 @@ def nest(levels):
 def misbehave(how):
     report(f"ran {how}")
     return {"large": lambda: "x" * 70_000, "object": object, "nan": lambda: float("nan"), "exit": lambda: sys.exit(3),
-            "long error": lambda: sys.exit("\0\udc80" * 100_000), "deep": lambda: nest.call(61)}[how]()
+            "long error": lambda: sys.exit("\0\udc80" * 100_000), "deep": lambda: nest.call(61),
+            "generator": lambda: (each for each in ())}[how]()
 
 
 @task

@@ -116,7 +116,7 @@ class BackendTest(unittest.TestCase):
     def test_an_outcome_that_cannot_be_stored_ends_the_task_once(self):
         self.worker()
         for how, cause in {"large": "has 70002 bytes", "object": "is not JSON", "nan": "is not JSON", "exit": "SystemExit: 3",
-                           "long error": "SystemExit", "deep": "nested"}.items():
+                           "long error": "SystemExit", "deep": "nested", "generator": "returned a generator"}.items():
             result = self.reaches("FAILED", self.enqueue(tasks.misbehave, how))
             self.assertIn(cause, result.errors[0].traceback)
             self.assertIn(cause, self.dead_letters()[-1].error)

@@ -22,7 +22,7 @@ _BEYOND_THE_END = 2**53
 async def _ensure_queue(client: Client) -> None:
     queue = client.queue(BROADCAST)
     await client.queues.ensure_with(
-        queue, "retentionSeconds", lambda: queue.configure(retention_enabled=True, retention=_RETENTION),
+        queue, "retentionSeconds", lambda: queue.configure(retention=_RETENTION),
         lambda name: f"queue {name!r} needs a retention, or it grows forever; with an admin key, run: "
                      f"queenctl queues configure {name} --retention 2m")
 

@@ -11,6 +11,7 @@ from django.tasks.signals import task_finished, task_started
 
 from .._blocking import Message
 from .._errors import Later, QueengateError, RateLimitError, Reject, UnavailableError
+from .._handler import check_result
 from .._outcomes import Outcomes
 from ._backend import Backend
 from ._messages import push, read
@@ -120,6 +121,7 @@ class _Attempt:
         task_started.send_robust(type(self._backend), task_result=result)
         context = [TaskContext(task_result=result)] if task.takes_context else []
         value = task.call(*context, *result.args, **result.kwargs)
+        check_result(value)
         return storable_return_value(value) if self._backend.supports_get_result else value
 
     def _finish(self, task: Task | None) -> None:

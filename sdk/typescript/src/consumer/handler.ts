@@ -13,6 +13,10 @@ export type Handler<T> = (message: Message<T>) => unknown;
 /** The interval of warnings about a handler that has not returned. */
 const SLOW_HANDLER_MS = 300_000;
 
+function isGenerator(value: unknown): boolean {
+  return typeof value === 'object' && /^\[object (Async)?Generator\]$/.test(Object.prototype.toString.call(value));
+}
+
 /** Calls the application's handler for one worker, and turns its failure into a nack. */
 export class HandlerRunner<T> {
   #running: { message: Message<T>; since: number; abandon(text: string): void } | undefined;
@@ -72,7 +76,9 @@ export class HandlerRunner<T> {
 
   async #call(message: Message<T>): Promise<void> {
     Reflect.get(message, 'data'); // throws a Reject if the payload did not decode
-    await this.handler(message);
+    if (isGenerator(await this.handler(message))) {
+      throw new TypeError('the handler returned a generator, whose code never runs; use a function without yield');
+    }
     // A commit that the handler did not await still decides whether the message is completed.
     if (message.committing) await message.committing;
   }

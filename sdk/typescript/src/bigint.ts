@@ -1,0 +1,74 @@
+// JSON for integers that a `number` would round. Node 20 has neither `JSON.rawJSON` nor a reviver's source text, so such
+// an integer passes through the native functions as a string with a random prefix.
+
+/** A number keeps the digits of every shorter integer. */
+const MIN_DIGITS = 16;
+
+let prefix: string | undefined;
+let marks = 0;
+
+/** Returns the string that stands for an integer. */
+export function mark(integer: bigint | string): string {
+  prefix ??= `bigint-${crypto.randomUUID()}:`;
+  marks++;
+  return prefix + integer.toString();
+}
+
+/** Is `JSON.stringify` for a replacer that may return the result of `mark`. */
+export function stringifyExact(value: unknown, replacer: (key: string, value: unknown) => unknown): string | undefined {
+  const before = marks;
+  const json = JSON.stringify(value, replacer);
+  return marks === before ? json : json.replace(new RegExp(`"${prefix}(-?\\d+)"`, 'g'), '$1');
+}
+
+/** Is `JSON.parse`, but an integer whose digits a number would change becomes a `bigint`. */
+export function parseExact(json: string): unknown {
+  let marked = '';
+  let copied = 0;
+  let outside = 0;
+  // A long integer covers one of these positions, so most of the text is never read.
+  for (let at = MIN_DIGITS - 1; at < json.length; at += MIN_DIGITS) {
+    if (!isDigit(json.charCodeAt(at))) continue;
+    let start = at;
+    while (isDigit(json.charCodeAt(start - 1))) start--;
+    while (isDigit(json.charCodeAt(at))) at++;
+    if (at - start < MIN_DIGITS || (at - start === MIN_DIGITS && json[start] !== '9')) continue; // below 2^53
+    if (json[start - 1] === '-') start--;
+    if (start > 0 && !precedesValue(json.charCodeAt(start - 1))) continue;
+    if (json[at] === '.' || json[at] === 'e' || json[at] === 'E') continue;
+    outside = skipStrings(json, outside, start);
+    const digits = json.slice(start, at);
+    if (outside > start || String(Number(digits)) === digits) continue;
+    marked += `${json.slice(copied, start)}"${mark(digits)}"`;
+    copied = at;
+  }
+  return copied === 0 ? JSON.parse(json) : unmark(JSON.parse(marked + json.slice(copied)));
+}
+
+function isDigit(code: number): boolean {
+  return code >= 0x30 && code <= 0x39;
+}
+
+/** Whether it is white space, a colon, a comma or an opening bracket. */
+function precedesValue(code: number): boolean {
+  return code === 0x3a || code === 0x2c || code === 0x5b || code <= 0x20;
+}
+
+/** Returns `to`, or the end of the string that contains it. `from` is outside any string. */
+function skipStrings(json: string, from: number, to: number): number {
+  let at = from;
+  for (; at < to; at++) {
+    if (json[at] !== '"') continue;
+    while (++at < json.length && json[at] !== '"') if (json[at] === '\\') at++;
+  }
+  return at;
+}
+
+/** Replaces marks in place, which is several times faster than a reviver. */
+function unmark(value: unknown): unknown {
+  if (typeof value === 'string') return prefix && value.startsWith(prefix) ? BigInt(value.slice(prefix.length)) : value;
+  if (typeof value !== 'object' || value === null) return value;
+  const members = value as Record<string, unknown>;
+  for (const key of Object.keys(members)) members[key] = unmark(members[key]);
+  return value;
+}
