@@ -283,7 +283,7 @@ test/celery: bin/celery-suite/.packages bin/celery-source/.unpacked ## Celery's 
 	$(GOTEST) celery -count 1 -parallel 2 $(ARGS)
 
 test/clients: test-setup bin/kafka-tools/.packages test/queen ## only Queen's SDK, our SDKs inside frameworks, Kafka's clients and tools, and the comparison with Apache Kafka
-	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaClientRetries|KafkaOracle|KafkaTools)$$' $(ARGS)
+	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaClientsOnTheFreePlan|KafkaClientRetries|KafkaOracle|KafkaTools)$$' $(ARGS)
 
 test/browser: browser-setup bin/keycloak/.unpacked ## only the dashboard in Chromium; ARGS passes flags to Playwright
 	$(NPM) test -- $(ARGS)

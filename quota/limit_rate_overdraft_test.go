@@ -149,3 +149,70 @@ func TestHugeBatchNeedsRoomInStorage(t *testing.T) {
 		admit(t, g, c, overdraft(1000), start)
 	})
 }
+
+func overdue(messages int) *Request {
+	req := overdraft(messages)
+	req.Overdue = true
+	req.Fingerprint = 1
+	return req
+}
+
+// The limit is a minute of the rate and 10,000 messages, so 10,600.
+func TestOverdueBatchesPassUpToTheirLimit(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+		c := clusterWith(messageRate(10, 20))
+		admit(t, g, c, overdraft(320), start)
+		g.Refund(admit(t, g, c, overdue(50_000), start), start) // a failed push leaves no debt
+		_, report, err := g.Admit(c, overdue(10_300), start)
+		if debt := report.Reset - report.Window; err != nil || debt != 1060*time.Second {
+			t.Fatalf("the debt is %v, want 1060s; error %v", debt, err)
+		}
+		admit(t, g, c, overdue(10), start)
+		_ = refused(t, g, c, overdue(1), start, wire.RateLimited, plans.LimitMessages)
+		admit(t, g, c, overdue(1), start.Add(time.Second))
+		admit(t, g, c, push(1), start.Add(31*time.Second)) // other producers wait only for the first batch
+	})
+}
+
+// kafkajs sends a request for each concurrent call.
+func TestOverdueBatchesOverdrawAMinuteOfTheRequestRate(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+		c := clusterWith(requestRate(1, 1))
+		admit(t, g, c, overdraft(1), start)
+		for range overdraftSeconds + 1 {
+			admit(t, g, c, overdue(1), start)
+		}
+		_ = refused(t, g, c, overdue(1), start, wire.RateLimited, plans.LimitRequests)
+		admit(t, g, c, push(1), start.Add(time.Second))
+	})
+}
+
+// Clients that reconnect, to any gateway, mark every batch as overdue while others push at the rate.
+func TestOverdueBatchesStayWithinTheStatedOverdraft(t *testing.T) {
+	t.Parallel()
+	a, b, _ := pairOfLimiters(t)
+	rapid.Check(t, func(t *rapid.T) {
+		const rate, burst = 10, 20
+		const overdraftLimit = 2*burst + 2*overdraftSeconds*rate + overdueMessages
+		c, now := clusterWith(messageRate(rate, burst)), start
+		ahead, largest := 0.0, 0
+		for range 60 {
+			pause := time.Duration(rapid.SampledFrom([]int{0, 0, 1, 30, 61}).Draw(t, "seconds")) * time.Second
+			now = now.Add(pause)
+			ahead = max(0, ahead-rate*pause.Seconds())
+			g := []*Limiter{a, b}[rapid.IntRange(0, 1).Draw(t, "gateway")]
+			req := overdue(rapid.SampledFrom([]int{1, 300, 610, 2000}).Draw(t, "batch"))
+			req.Overdue = rapid.Bool().Draw(t, "overdue")
+			adm, _, err := g.Admit(c, req, now)
+			if err != nil {
+				continue
+			}
+			g.Settle(adm, Outcome{}, now)
+			ahead += float64(req.Messages)
+			largest = max(largest, req.Messages)
+			if ahead > float64(overdraftLimit+largest) {
+				t.Fatalf("%v messages beyond the rate; the largest request had %d", ahead, largest)
+			}
+		}
+	})
+}

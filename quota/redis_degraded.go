@@ -86,6 +86,7 @@ func (s *syncState) adjustDebits(a *Admission, sign int64) {
 	}
 	if k := a.key; k != nil {
 		k.requestsUpdate.Debit += sign * a.taken[limitKeyRequests]
+		k.requestsUpdate.Excess += sign * a.excess[limitKeyRequests]
 		k.messagesUpdate.Debit += sign * a.taken[limitKeyMessages]
 		k.messagesUpdate.Excess += sign * a.excess[limitKeyMessages]
 	}

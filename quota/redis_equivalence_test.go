@@ -62,6 +62,7 @@ func TestTheScriptCountsAsTheBucketDoes(t *testing.T) {
 					req.Messages = rapid.IntRange(0, 32).Draw(t, "messages")
 					if req.Overdraft = rapid.Bool().Draw(t, "Kafka"); req.Overdraft {
 						req.Messages *= rapid.SampledFrom([]int{1, 100}).Draw(t, "times")
+						req.Overdue = rapid.Bool().Draw(t, "overdue")
 					}
 				case wire.CostDelivery:
 					req.Wait, req.Deadline = rapid.Bool().Draw(t, "waits"), now.Add(time.Minute)

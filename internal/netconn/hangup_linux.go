@@ -21,3 +21,13 @@ func socketHungUp(sc syscall.Conn) bool {
 	})
 	return gone || err != nil
 }
+
+// socketUnread returns the number of bytes in a socket's receive buffer. A closed one has none.
+func socketUnread(sc syscall.Conn) (n int) {
+	raw, err := sc.SyscallConn()
+	if err != nil {
+		return 0
+	}
+	_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ) })
+	return n
+}

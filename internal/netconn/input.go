@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 )
 
@@ -40,6 +41,15 @@ func (in *Input) Read(p []byte) (n int, err error) {
 		in.first.done()
 	}
 	return n, nil
+}
+
+// Unread returns how many bytes have arrived and wait to be read. Only on Linux does that include those in the socket.
+func (in *Input) Unread() int {
+	sc, ok := unwrap[syscall.Conn](in.conn)
+	if !ok {
+		return len(in.held)
+	}
+	return len(in.held) + socketUnread(sc)
 }
 
 // aLongTimeAgo is a read deadline that ends a read at once.

@@ -120,8 +120,12 @@ func kafkaRates(k *kafkaCluster) {
 	if r := k.c.call(k, "POST", "/api/v1/push", items("t", "", "a", 1)); r.status != 429 {
 		k.Errorf("an HTTP push during the debt: %d %s", r.status, r.body)
 	}
+	got, throttle = k.produceRaw("t", time.Second, rawBatch(-1, -1, 6000, "1"))
+	if k.wantCode("produce during the debt", got[0].ErrorCode, nil); throttle == 0 {
+		k.Error("a batch that is charged afterwards has no throttle time")
+	}
 	got, throttle = k.produceRaw("t", time.Second, rawBatch(-1, -1, 1, "1"))
-	if k.wantCode("produce during the debt", got[0].ErrorCode, kerr.NotEnoughReplicas); throttle == 0 || !strings.Contains(*got[0].ErrorMessage, "rate_limited") {
+	if k.wantCode("a new connection beyond the overdraft", got[0].ErrorCode, kerr.NotEnoughReplicas); throttle == 0 || !strings.Contains(*got[0].ErrorMessage, "rate_limited") {
 		k.Errorf("throttle time %d, message %q", throttle, *got[0].ErrorMessage)
 	}
 }

@@ -102,7 +102,7 @@ func kafkaNothingOvertakesARefusedRequest(k *kafkaCluster) {
 	}
 	code := func(resp kmsg.Response) int16 { return resp.(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode }
 	k.wantCode("an oversized record", code(kafkaCall[kmsg.Response](c, produce(1, 2000))), kerr.MessageTooLarge)
-	k.wantCode("a large batch on the same connection", code(kafkaCall[kmsg.Response](c, produce(1000, 1))), nil)
+	k.wantCode("a large batch on the same connection", code(kafkaCall[kmsg.Response](c, produce(20_000, 1))), nil)
 
 	request := produce(100, 500)
 	for range 5 {
@@ -112,7 +112,7 @@ func kafkaNothingOvertakesARefusedRequest(k *kafkaCluster) {
 	k.ok(err)
 	refusal, err := decodeKafkaResponse(request, frame)
 	k.ok(err)
-	k.wantCode("the first request during the debt", code(refusal), kerr.NotEnoughReplicas)
+	k.wantCode("the first request beyond the overdraft", code(refusal), kerr.NotEnoughReplicas)
 	_, err = readKafkaFrame(c)
 	k.wantErr("the requests behind it", err, io.EOF)
 }

@@ -120,7 +120,7 @@ func kafkaJSSendsDuringARetry(k *kafkaCluster) {
 	k.c.override(k.T, `{"max_msgs_per_sec":20,"msgs_burst":100}`)
 	k.c.settle(k.T)
 	k.create("debt", 1)
-	debt, _ := k.produceRaw("debt", time.Minute, rawBatch(-1, -1, 10_000, "1")) // so that the rate refuses the next send
+	debt, _ := k.produceRaw("debt", time.Minute, rawBatch(-1, -1, 20_000, "1")) // so that the rate refuses the next send
 	k.wantCode("the first large batch", debt[0].ErrorCode, nil)
 	c.interrupt(c.proxy.forwardRefused, large.String()[1:], "g h i j k")
 	k.c.override(k.T, "")

@@ -33,6 +33,8 @@ func TestKafka(t *testing.T) {
 		"roles":           kafkaRoles,
 		"rates":           kafkaRates,
 		"pipelining":      kafkaNothingOvertakesARefusedRequest,
+		"overdraft":       kafkaRequestsInFlightAreStoredInTime,
+		"overdraft limit": kafkaPythonIsNotToldToRetryBeyondTheOverdraft,
 		"unacked":         kafkaUnackedRecordsOutliveTheirProducer,
 		"large":           kafkaLargeBatchesAreStoredWhole,
 		"whole batch":     kafkaRefusedBatchesStoreNoPart,

@@ -63,6 +63,9 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Unread returns how many bytes have arrived and wait to be read.
+func (c *Conn) Unread() int { return c.input.Unread() }
+
 // Write implements net.Conn. Each write renews the deadline, so a slow client is served for as long as it reads.
 func (c *Conn) Write(p []byte) (int, error) {
 	if c.dropContinue {

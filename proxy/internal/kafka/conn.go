@@ -54,17 +54,20 @@ type conn struct {
 	rawToken  bool   // the next frame is a SASL token without a header
 	loggedIn  bool
 
+	arrivals  arrivals
 	sequences sequences
 	fetched   map[[16]byte]string // the names of the topics in the last Fetch, by id
 	idleUntil time.Time           // until when a Fetch continues the long poll of the empty one before it
 
 	// Of the current request.
 	start   time.Time
-	retryAt time.Time // when its last refusal allows a retry; zero if that names no time
-	header  []byte    // of its response, starting with room for the size
-	ending  error     // closes the connection after the response
-	checks  *Checks   // nil unless the credential is restricted and the handler checks topics
-	unacked bool      // it has acks=0, so its client need not stay connected
+	size    int
+	queued  time.Duration // how long it may have waited in the socket, behind Produce requests
+	retryAt time.Time     // when its last refusal allows a retry; zero if that names no time
+	header  []byte        // of its response, starting with room for the size
+	ending  error         // closes the connection after the response
+	checks  *Checks       // nil unless the credential is restricted and the handler checks topics
+	unacked bool          // it has acks=0, so its client need not stay connected
 
 	// mu guards idle and draining.
 	mu             sync.Mutex
@@ -91,10 +94,12 @@ func (c *conn) run() error {
 			return err
 		}
 		c.start, c.retryAt = time.Now(), time.Time{}
-		n, loggedIn := int(binary.BigEndian.Uint32(size[:])), c.loggedIn
-		err := c.serveFrame(n)
+		c.queued = c.arrivals.waited(c.start)
+		c.size = int(binary.BigEndian.Uint32(size[:]))
+		loggedIn := c.loggedIn
+		err := c.serveFrame(c.size)
 		if loggedIn {
-			c.pause(c.session.EndRequest(c.start, n, err != nil || c.ending != nil, c.retryAt))
+			c.pause(c.session.EndRequest(c.start, c.size, err != nil || c.ending != nil, c.retryAt))
 		}
 		if err != nil {
 			return err
@@ -111,7 +116,8 @@ func (c *conn) open(deadline time.Time) error {
 	}
 	peer := c.session.Peer()
 	local, _ := netip.ParseAddrPort(c.session.LocalAddr().String()) // the zero value if it is not TCP
-	c.stream = &replayed{c.session, io.MultiReader(bytes.NewReader(first), c.session)}
+	c.arrivals.input = c.session
+	c.stream = &replayed{c.session, io.MultiReader(bytes.NewReader(first), &c.arrivals)}
 	c.secure, c.from.Host = peer.HTTPS || peer.Addr.IsLoopback(), "/"+peer.Text
 	c.host, c.port = cmp.Or(c.server.Host, local.Addr().Unmap().String()), int32(cmp.Or(c.server.Port, int(local.Port())))
 	if first[0] != tlsHandshake {

@@ -62,6 +62,7 @@ func (s *scripted) LocalAddr() net.Addr                                { return 
 func (s *scripted) SetReadDeadline(time.Time) error                    { return nil }
 func (s *scripted) Peer() edge.Client                                  { return s.peer }
 func (s *scripted) LingerOnClose()                                     {}
+func (s *scripted) Unread() int                                        { return 0 }
 func (s *scripted) Finish()                                            { s.ctx.Response.Reset() }
 func (s *scripted) BodyDeadline(start time.Time, _, _ int64) time.Time { return start }
 func (s *scripted) ClusterID() uuid.UUID                               { return s.cluster }

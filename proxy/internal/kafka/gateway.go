@@ -24,6 +24,7 @@ type Session interface {
 	net.Conn
 	Peer() edge.Client
 	LingerOnClose()
+	Unread() int
 
 	// Login authenticates later calls with a secret; cluster may be empty. It returns when the credential expires, or the zero
 	// time.

@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -98,6 +97,7 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 		if throttle, _ := c.storeAll(valid, c.start.Add(patience)); c.needsThrottle(throttle, patience) {
 			resp.ThrottleMillis = throttle
 		}
+		c.arrivals.note(c.start, c.session.Unread())
 	}
 	for _, b := range all {
 		if b.closesConnection(req.Acks) {
@@ -108,12 +108,6 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 		return nil
 	}
 	return resp
-}
-
-// needsThrottle reports whether a producer should be given a throttle time. After one, kafka-python 2.3 sleeps until its next
-// send, and its buffered records expire. So a wait that fits into the next request is spent here, for any client.
-func (c *conn) needsThrottle(millis int32, patience time.Duration) bool {
-	return int64(millis) > patience.Milliseconds() && !strings.HasPrefix(c.from.ID, "kafka-python")
 }
 
 // read parses and checks everything but the records.
@@ -152,7 +146,7 @@ func (c *conn) storeUnacked(batches []*batch) {
 		waiting := len(batches)
 		_, r := c.storeAll(batches, time.Now().Add(maxProduceDelay))
 		batches = slices.DeleteFunc(batches, func(b *batch) bool { return b.out.ErrorCode != kerr.NotEnoughReplicas.Code })
-		if len(batches) < waiting || r != nil && r.Code == wire.RateLimited && time.Since(c.start) < maxUnackedRateWait {
+		if len(batches) < waiting || r.limited() && time.Since(c.start) < maxUnackedRateWait {
 			giveUp = time.Now().Add(maxUnackedWait)
 		}
 		if len(batches) == 0 || c.ending != nil || c.gatewayDrains() || time.Now().After(giveUp) {
@@ -203,24 +197,25 @@ func (c *conn) storeSeparately(batches []*batch, deadline time.Time) (debt time.
 	return debt, nil, nil
 }
 
-// store is attempt, repeated during an outage until the deadline.
+// store is attemptAtRate, repeated during an outage until the deadline.
 func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
 	for {
-		if debt, r = c.attempt(batches, deadline); !c.awaitRecovery(r, deadline) {
+		if debt, r = c.attemptAtRate(batches, deadline); !c.awaitRecovery(r, deadline) {
 			return debt, r
 		}
 	}
 }
 
-// attempt sends batches in one push, and sets their results unless it is refused.
-func (c *conn) attempt(batches []*batch, deadline time.Time) (debt time.Duration, _ *refusal) {
+// attempt sends batches in one push, and sets their results unless it is refused. See quota.Request for overdue.
+func (c *conn) attempt(batches []*batch, maxDelay time.Duration, overdue bool) (debt time.Duration, _ *refusal) {
 	e := encoder{session: c.session}
 	defer func() { e.body.Release() }()
-	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: time.Until(deadline), Unacked: c.unacked}
+	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: maxDelay, Unacked: c.unacked}
 	call.Prepare = func(limit int) *wire.Error {
 		err := e.encode(batches, limit)
 		if err == nil {
 			call.Body, call.Cost = e.body.Bytes, e.cost
+			call.Cost.Overdue = overdue
 		}
 		return err
 	}

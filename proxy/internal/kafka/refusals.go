@@ -31,6 +31,7 @@ const (
 type refusal struct {
 	*wire.Error
 	requestID string
+	limit     string // the name of the plan's limit, if one has refused the call
 }
 
 // refusalOf returns the error in a response, or nil.
@@ -44,6 +45,7 @@ func refusalOf(resp *fasthttp.Response) *refusal {
 		RequestID    string `json:"request_id"`
 		RetryAfterMs int64  `json:"retry_after_ms"`
 		Outcome      wire.Outcome
+		Limit        struct{ Name string }
 	}
 	if json.Unmarshal(resp.Body(), &body) != nil || body.Code == "" {
 		return &refusal{Error: &wire.Error{Code: wire.BadGateway, Outcome: wire.OutcomeUnknown}}
@@ -52,7 +54,7 @@ func refusalOf(resp *fasthttp.Response) *refusal {
 	if e.Code.Text() == "" { // of a newer broker
 		e.Code = wire.Internal
 	}
-	return &refusal{e, body.RequestID}
+	return &refusal{e, body.RequestID, body.Limit.Name}
 }
 
 // message returns the text for a response's error_message; nil for nil.
@@ -94,7 +96,12 @@ func (c *conn) awaitRecovery(r *refusal, deadline time.Time) bool {
 	if r == nil || !slices.Contains(outages, r.Code) || r.Outcome == wire.OutcomeUnknown || c.ending != nil || time.Until(deadline) < outagePause {
 		return false
 	}
-	c.pause(outagePause)
+	return c.wait(outagePause)
+}
+
+// wait pauses, and reports whether the request may then be tried again.
+func (c *conn) wait(d time.Duration) bool {
+	c.pause(d)
 	// A client that has hung up sends the request again, without idempotence or under a new epoch, so deduplication cannot match it.
 	if !c.unacked && netconn.HungUp(c.session) {
 		c.ending = io.EOF

@@ -1,0 +1,63 @@
+package kafka
+
+import (
+	"strings"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// longPipeline is the number of requests behind one from which it does not wait for a rate. Most producers have at most five in flight.
+// kafkajs and librdkafka can have thousands, which take seconds to store, and of which the socket shows only the first.
+const longPipeline = 16
+
+// attemptAtRate sends batches when the rate admits them. If their client would time out before that, it sends them anyway and
+// charges them afterwards, because some producers resend failed requests out of order. Only the overdraft's limit leads to an error.
+func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
+	if c.unacked { // nobody waits for a response
+		return c.attempt(batches, time.Until(deadline), false)
+	}
+	due := c.due(deadline)
+	debt, r = c.attempt(batches, time.Until(due), false)
+	if !r.limited() {
+		return debt, r
+	}
+	if !c.wait(min(r.RetryAfter, time.Until(due))) {
+		return 0, r
+	}
+	debt, r = c.attempt(batches, 0, true)
+	switch {
+	case !r.limited():
+		return debt, r
+	case c.isKafkaPython() && batches[0].ProducerID < 0 && r.byMessageRate():
+		// It would store the requests in flight in reverse order after an error that it retries, or after its timeout.
+		r.Error = wire.Errorf(wire.QuotaExceeded, "%s, and so is its overdraft; send records more slowly", r.Text())
+	case time.Now().Before(deadline):
+		return c.attempt(batches, time.Until(deadline), false)
+	}
+	return 0, r
+}
+
+// due returns until when the current request can wait for a rate, so that neither it nor those behind it time out.
+func (c *conn) due(deadline time.Time) time.Time {
+	if c.session.Unread() > longPipeline*c.size {
+		return c.start
+	}
+	return deadline.Add(-c.queued)
+}
+
+// needsThrottle reports whether a producer should be given a throttle time. After one, kafka-python 2.3 sleeps until its next
+// send, and its buffered records expire. So a wait that fits into the next request is spent here, for any client.
+func (c *conn) needsThrottle(millis int32, patience time.Duration) bool {
+	return int64(millis) > patience.Milliseconds() && !c.isKafkaPython()
+}
+
+func (c *conn) isKafkaPython() bool { return strings.HasPrefix(c.from.ID, "kafka-python") }
+
+// limited reports whether r, which may be nil, is the refusal of a rate.
+func (r *refusal) limited() bool { return r != nil && r.Code == wire.RateLimited }
+
+func (r *refusal) byMessageRate() bool {
+	return r.limit == plans.LimitMessages || r.limit == plans.LimitKeyMessages
+}
