@@ -87,7 +87,7 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 				return pool.QueryRow(t.Context(), "SELECT last_value > 8 FROM attempts").Scan(&done) == nil && done
 			})
 			w.stop()
-			// A message marked as possibly stored would be quarantined once the failure has lasted long enough.
+			// A message marked as possibly stored would be dropped if its id was in use before.
 			batch, err := disk.Next(10, 1<<20)
 			if err != nil || batch == nil || len(batch.Records) != 2 || batch.Records[0].Unsure {
 				t.Fatalf("the spool has %+v, %v", batch, err)
@@ -101,6 +101,28 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 			w.drained()
 			w.wantStored("q", "a", "1", "2")
 		})
+	}
+}
+
+// A message that may be stored already is stored in its place however old it is, unless the database still has its id.
+func TestOldUnknownOutcomeIsStoredInOrder(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t, migrations.Broker)
+	w := serve(t, pool, nil)
+	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":60}}`).want(t, 200)
+	w.push(items(item("q", "a", "stored")))
+	w.sql("UPDATE queen.log_txns SET created_at = created_at - interval '2 hours'")
+	stored, lost := recordFor("q", "stored"), recordFor("q", "lost")
+	for _, r := range []*spooling.Record{stored, lost} {
+		r.Unsure = true
+		r.Accepted = time.Now().Add(-2 * time.Hour)
+	}
+	disk := spoolOf(t, t.TempDir(), stored, lost, recordFor("q", "later"))
+	w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
+	w.drained()
+	w.wantStored("q", "a", "stored", "lost", "later")
+	if n := disk.Stats().Quarantined; n != 0 {
+		t.Errorf("%d messages are in quarantine", n)
 	}
 }
 

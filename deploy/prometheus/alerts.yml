@@ -337,7 +337,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} quarantined spooled records.'
-          description: 'They are damaged, invalid or too old to deduplicate. The runbook shows how to list and replay them.'
+          description: 'They are damaged or invalid. The runbook shows how to list and replay them.'
           runbook: docs/operations/runbook.md#queengatespoolquarantine
       - alert: QueengateDedupCacheTooSmall
         expr: 'max_over_time(queengate_broker_dedup_cache_too_small[2m]) == 1 and rate(queengate_broker_dedup_search_seconds_total[5m]) > 0.02'

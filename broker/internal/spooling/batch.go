@@ -16,9 +16,6 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// errInDoubt marks a message that may be stored already and is too old to check. Neither storing nor dropping it is safe.
-var errInDoubt = errors.New("the message may be stored already")
-
 // messageFault reports an error caused by the record itself, which no retry or repair can fix. Such a record is
 // quarantined. Any other error keeps it in the spool.
 func messageFault(err error) bool {
@@ -29,7 +26,7 @@ func messageFault(err error) bool {
 	case wire.InvalidRequest, wire.PayloadTooLarge, wire.MessageCorrupt:
 		return true
 	}
-	return errors.Is(err, errBadRecord) || errors.Is(err, errInDoubt) || store.BadText(err)
+	return errors.Is(err, errBadRecord) || store.BadText(err)
 }
 
 // drainBatch is one batch of spooled records that is being stored.
@@ -124,18 +121,14 @@ func (d *drainBatch) noteQuarantine(r *batchRecord, err error) {
 	d.s.deps.Log.Error("a buffered message is in quarantine", "queue", r.rec.Pair.Queue, "partition", r.rec.Pair.Partition, "err", r.err)
 }
 
-// prepare finds the records' partitions, and rejects the records that cannot be stored safely.
+// prepare finds the records' partitions, and fails if it is too early to search for those that may be stored already.
 func (d *drainBatch) prepare() error {
 	for _, t := range d.tenants {
 		if err := d.resolveTenant(t); err != nil {
 			return err
 		}
 	}
-	if err := d.checkNoWritesInFlight(); err != nil {
-		return err
-	}
-	d.rejectExpired()
-	return nil
+	return d.checkNoWritesInFlight()
 }
 
 // storeRounds tries to store all prepared records. It stops at the first round with an error that is not a message's fault, so that no
@@ -208,18 +201,6 @@ func (d *drainBatch) resolve(t *tenantBatch, partitions ...*partition) error {
 		partitions[i].resolved = found[i]
 	}
 	return err
-}
-
-// rejectExpired rejects the records that may be stored already and are older than the database's transaction ids.
-func (d *drainBatch) rejectExpired() {
-	for _, r := range d.records {
-		if r.maybeStoredSince.IsZero() || r.err != nil || r.state != recordPending {
-			continue
-		}
-		if age := d.started.Sub(r.maybeStoredSince); age+2*maxClockSkew > max(minIDRetention, r.partition.resolved.DedupWindow) {
-			r.err = fmt.Errorf("%w, and %v later the database does not know", errInDoubt, age.Round(time.Second))
-		}
-	}
 }
 
 // rounds splits each partition's records into runs that either all may be stored already or all are not. It returns the
@@ -308,7 +289,8 @@ func (d *drainBatch) isolate(round [][]*batchRecord) error {
 	return nil
 }
 
-// lookback is how far back to search for a run's messages; 0 if they cannot be stored already.
+// lookback is how far back to search for a run's messages; 0 if they cannot be stored already. The database may have purged
+// ids that old. The messages are then stored, because a second copy is better than none.
 func (d *drainBatch) lookback(run []*batchRecord) time.Duration {
 	if run[0].maybeStoredSince.IsZero() {
 		return 0

@@ -17,8 +17,6 @@ const (
 	// warnEvery is the interval between log lines about an error that blocks the spool.
 	warnEvery = time.Minute
 
-	// minIDRetention is the least time for which the database keeps every transaction id (keep_txn in retention.sql).
-	minIDRetention = 15 * time.Minute
 	// maxClockSkew is the assumed limit on the difference between the broker's and the database's clocks.
 	maxClockSkew = time.Minute
 )

@@ -12,13 +12,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const (
-	// quarantinePoll is how often the spool's folder is checked for replay requests.
-	quarantinePoll = 2 * time.Second
-	// quarantineLookback is how far back a replayed message with an unknown outcome is searched for. It is short enough
-	// to pass rejectExpired.
-	quarantineLookback = minIDRetention - 5*maxClockSkew
-)
+// quarantinePoll is how often the spool's folder is checked for replay requests.
+const quarantinePoll = 2 * time.Second
 
 // replayQuarantine moves the records that an operator has asked for from quarantine to the end of the spool.
 func (s *Spool) replayQuarantine() {
@@ -33,9 +28,6 @@ func (s *Spool) replayQuarantine() {
 			if err != nil {
 				replayed.data = append(replayed.data, data) // the drain quarantines it again
 				continue
-			}
-			if oldest := time.Now().Add(-quarantineLookback); r.Unsure && r.Accepted.Before(oldest) {
-				r.Accepted = oldest
 			}
 			replayed.Add(&r)
 		}
@@ -104,7 +96,7 @@ func (s *Spool) StoreStranded(tenant uuid.UUID, records [][]byte) error {
 			}
 			data = rec.Encode(nil)
 		}
-		d.add(&spool.Record{Data: data, Unsure: true, Since: d.started.Add(-quarantineLookback)})
+		d.add(&spool.Record{Data: data, Unsure: true, Since: rec.Accepted})
 	}
 	failure := d.prepare()
 	if failure == nil {
