@@ -367,6 +367,8 @@ func (w *world) bulkOf(tenant uuid.UUID, queue, partition string, n int) {
 		w.t.Fatal(err)
 	}
 	if _, err := w.pool.Exec(w.t.Context(), `
+WITH readers AS (
+    INSERT INTO queen.log_consumers (partition_id, consumer_group) SELECT $3, unnest('{odd,even}'::text[]) ON CONFLICT DO NOTHING)
 INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_, message_id,
     transaction_id, payload, error, retry_count, created_at, failed_at)
 SELECT gen_random_uuid(), $1, $2::text, $3, $4, CASE WHEN i % 2 = 1 THEN 'odd' ELSE 'even' END, i, gen_random_uuid(),

@@ -76,6 +76,16 @@ func storedHashes(hashes []byte, skipped []store.Dup) (stored []byte) {
 	return append(stored, hashes[from:]...)
 }
 
+// checkWindows refuses dedupUntil on a queue that remembers no ids. The partitions must be resolved.
+func (p *pushBatch) checkWindows() error {
+	for _, g := range p.groups {
+		if g.until != nil && g.partition.DedupWindow == 0 {
+			return jobid.ErrNoWindow(g.pair.Queue)
+		}
+	}
+	return nil
+}
+
 // batches returns the content of the segments that commitWith has encoded.
 func (p *pushBatch) batches() (all []jobid.Batch) {
 	for _, g := range p.groups {
@@ -87,26 +97,28 @@ func (p *pushBatch) batches() (all []jobid.Batch) {
 // warnOfIDs adds the warnings of package jobid after a commit, except those that package timers adds.
 func (t *transactionCall) warnOfIDs() {
 	if t.in.Rules != nil {
-		t.x.Parser.Warn(t.in.Rules.SlowGroups.Warnings()...)
+		t.x.Parser.Warn(jobid.WarnLagging(t.in.Rules.LaggingGroup)...)
 	}
-	for i, g := range t.batch.groups {
-		if g.until != nil && g.partition.DedupWindow == 0 {
-			t.x.Parser.Warn(jobid.WarnNoWindow)
-		}
+	for i := range t.batch.groups {
 		if slices.ContainsFunc(t.verdict.Pushes[i].Dups, func(d store.Dup) bool { return d.Cancelled }) {
 			t.x.Parser.Warn(jobid.WarnCancelled)
 		}
 	}
-	for i, r := range t.verdict.Timers {
-		// A duplicate with a message id or with dedupUntil has met a job that is still to finish.
-		if r.Status != wire.TimerDuplicate || r.MessageID != uuid.Nil || t.in.Timers.Writes[i].Op.DedupUntil != "" {
+}
+
+// markSuccessors gives dedupUntil finished to each delayed push that has no rule for its id, if the transaction acknowledges a job with
+// that id in its partition. It would otherwise be skipped as that job's duplicate. It reports whether it has changed any.
+func (t *transactionCall) markSuccessors() (changed bool) {
+	for _, w := range t.in.Timers.Writes {
+		if !w.Op.Push || w.Op.Replace || w.Op.DedupUntil != "" || w.Partition.DedupWindow == 0 {
 			continue
 		}
-		partition := t.in.Timers.Writes[i].Partition.UID.String()
 		if slices.ContainsFunc(t.req.Acks, func(a wire.TransactionAck) bool {
-			return a.TransactionID == r.TransactionID && strings.EqualFold(a.PartitionID, partition)
+			return a.TransactionID == string(w.Op.TransactionID) && strings.EqualFold(a.PartitionID, w.Partition.UID.String())
 		}) {
-			t.x.Parser.Warn(jobid.WarnAcked)
+			w.Op.DedupUntil = wire.DedupUntilFinished
+			changed = true
 		}
 	}
+	return changed
 }

@@ -82,6 +82,99 @@ func TestDedupUntilFreesAnID(t *testing.T) {
 	}
 }
 
+func TestStartedFreesAnIDOnceAnyGroupHasStarted(t *testing.T) {
+	onEachKind(t, func(_ *testing.T, w *world) {
+		w.wantRun("audit", "", "")
+		w.wantPushed("x/started", "queued@0")
+		w.wantPushed("x/started", "duplicate@0")
+		running := w.job(asWorkers)
+		w.wantPushed("x/finished", "duplicate@0")
+		w.wantIDWarning(w.wantPushed("x/started", "queued@1"), "")
+		w.wantPushed("x/started", "duplicate@1")
+		w.ack("completed", "workers", running)
+		w.wantRun("workers", "", "x")
+		w.wantRun("audit", "", "x x")
+	})
+}
+
+// purgeIDs removes all hashes of transaction ids, as the janitor does after the window, and returns a broker that has cached none.
+func (w *world) purgeIDs() *world {
+	w.t.Helper()
+	w.sql("DELETE FROM queen.log_txns; UPDATE queen.log_partitions SET txns_start = last_offset + 1, oldest_txn_at = NULL")
+	return serve(w.t, w.pool, nil)
+}
+
+func TestAJobHoldsItsIDBeyondTheWindow(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	for _, unordered := range []bool{false, true} {
+		w, _ := pairWithTimers(t)
+		if unordered {
+			w.unordered(`"maxBatch":100`)
+		}
+		w.wantPushed("plain", "queued@0")
+		first := decode[[]pushed](t, w.wantPushed("plain a/finished b/started", "duplicate@0 queued@1 queued@2"))[1]
+		w.transact(nil, `{"type":"push",`+itemsWithRules("a/finished c/finished")+"}")
+		w.schedule(delayedPush("other", `"delayMs":0`), delayedPush("d", `"delayMs":0,"dedupUntil":"finished"`))
+		testkit.Eventually(t, testkit.Patience, "fired timers", func() bool { return w.pendingTimers("q") == 0 })
+		d := w.number("SELECT max(offset_) FROM queen.held_ids")
+
+		fresh := w.purgeIDs()
+		if again := decode[[]pushed](t, fresh.wantPushed("a/finished", "duplicate@1"))[0]; again.MessageID != first.MessageID {
+			t.Errorf("the duplicate names the message %s, want %s", again.MessageID, first.MessageID)
+		}
+		fresh.wantPushed("b/started c/finished d/finished", fmt.Sprint("duplicate@2 duplicate@3 duplicate@", d))
+		running := fresh.pop("q?batch=100").Messages
+		if got := running[d].TransactionID; got != "d" {
+			t.Errorf("offset %d has the job %s", d, got)
+		}
+		fresh.wantPushed("a/finished b/started", "duplicate@1 queued@6")
+		w.wantStatuses("duplicate", delayedPush("c", inAnHour+`,"dedupUntil":"finished"`))
+		fresh.ack("dlq", "", running[1])
+		fresh.wantPushed("a/finished c/finished", "queued@7 duplicate@3")
+		if unordered {
+			fresh.act("cancel", `{"offset":3}`, 200, "retrying")
+			fresh.wantPushed("c/finished", "queued@8")
+		}
+	}
+}
+
+func TestRecordsOfFinishedJobsAreDeleted(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	for round := range 4 {
+		var ids []string
+		for i := range 100 {
+			ids = append(ids, fmt.Sprint(round, "-", i, "/finished"))
+		}
+		w.push("{" + itemsWithRules(strings.Join(ids, " ")) + "}")
+		w.pop("q?batch=100&autoAck=true")
+	}
+	if n := w.number("SELECT count(*) FROM queen.held_ids"); n != 100 {
+		t.Errorf("%d records, want the 100 of the last push", n)
+	}
+}
+
+func TestDedupUntilNeedsAWindow(t *testing.T) {
+	t.Parallel()
+	w, _ := pairWithTimers(t)
+	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":0}}`).want(t, 200)
+	for _, until := range []string{"started", "finished"} {
+		items, timer := itemsWithRules("plain x/"+until), delayedPush("x", inAnHour+`,"dedupUntil":"`+until+`"`)
+		for _, request := range [][2]string{
+			{"push", "{" + items + "}"},
+			{"timers", "[" + timer + "]"},
+			{"transaction", `{"operations":[{"type":"push",` + items + "}]}"},
+			{"transaction", `{"operations":[{"type":"push",` + itemsWithRules("plain") + `}],"timers":[` + timer + "]}"},
+		} {
+			if a := w.do("POST", "/api/v1/"+request[0], request[1]).want(t, 400); !strings.Contains(a.body, "dedupWindowSeconds") {
+				t.Errorf("the error does not name the fix: %s", a.body)
+			}
+		}
+	}
+	w.wantPushed("plain", "queued@0")
+}
+
 func TestConcurrentUniquePushesStoreOneJob(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
@@ -122,11 +215,17 @@ func TestAJobFollowsItself(t *testing.T) {
 	if r := decode[transacted](t, commit(first, "y/finished", "")); r.Reason != "ack_rejected" {
 		t.Fatalf("the lease has ended: %+v", r)
 	}
-	for _, option := range []string{`"replace":true`, `"dedupUntil":"finished"`} {
-		w.wantIDWarning(commit(w.job(""), "", delayedPush("x", `"delayMs":0,`+option)), "")
+	for _, option := range []string{`,"replace":true`, `,"dedupUntil":"finished"`, ""} {
+		w.wantIDWarning(commit(w.job(""), "", delayedPush("x", `"delayMs":0`+option)), "")
 	}
-	w.wantIDWarning(commit(w.job(""), "", delayedPush("x", inAnHour)), jobid.WarnAcked)
-	w.wantStored("q", "Default", "x", "x", "x", "x")
+	last := w.job("")
+	elsewhere := delayedPush("x", inAnHour+`,"partition":"other"`)
+	w.push(items(item("q", "other", "x")))
+	w.pop("q/partition/other?autoAck=true")
+	if a := commit(last, "", elsewhere); !strings.Contains(a.body, `"status":"duplicate"`) {
+		t.Errorf("an id of another partition must stay taken: %s", a.body)
+	}
+	w.wantStored("q", "Default", "x", "x", "x", "x", "x")
 }
 
 func TestReplaceMovesADelayedJob(t *testing.T) {
@@ -161,9 +260,6 @@ func TestPushesWarnOfLostJobs(t *testing.T) {
 	w.wantIDWarning(w.wantPushed("x y/started", "duplicate@0 queued@1"), jobid.WarnCancelled)
 	w.wantIDWarning(delay(inAnHour), jobid.WarnCancelled)
 	w.wantIDWarning(w.wantPushed("x/started", "queued@2"), "")
-	w.unordered(`"dedupWindowSeconds":0`)
-	w.wantIDWarning(w.wantPushed("x/started", "queued@3"), jobid.WarnNoWindow)
-	w.wantIDWarning(delay(inAnHour+`,"dedupUntil":"started"`), jobid.WarnNoWindow)
 
 	for field, want := range map[string]string{`"jobId":"x"`: "also set dedupUntil", `"dedupUntil":"started"`: "no transactionId", `"replace":true`: "delayed push"} {
 		if got := w.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,`+field+`}]}`).header.Get(wire.HeaderWarning); !strings.Contains(got, want) {

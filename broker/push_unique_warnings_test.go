@@ -12,10 +12,10 @@ import (
 
 const asWorkers = "&consumerGroup=workers&subscriptionMode=all"
 
-// wantSlowGroups pushes three ids with dedupUntil: alone, in a transaction and with a delay.
-func (w *world) wantSlowGroups(ids, until string, want jobid.SlowGroups) {
+// wantLagging pushes three ids with dedupUntil: alone, in a transaction and with a delay.
+func (w *world) wantLagging(ids, until string, group *string) {
 	w.t.Helper()
-	id, text := strings.Fields(ids), strings.Join(want.Warnings(), "|")
+	id, text := strings.Fields(ids), strings.Join(jobid.WarnLagging(group), "|")
 	w.wantIDWarning(w.do("POST", "/api/v1/push", "{"+itemsWithRules(id[0]+"/"+until)+"}").want(w.t, 201), text)
 	w.wantIDWarning(w.do("POST", "/api/v1/transaction", `{"operations":[{"type":"push",`+itemsWithRules(id[1]+"/"+until)+"}]}").want(w.t, 200), text)
 	w.wantIDWarning(w.do("POST", "/api/v1/timers", "["+delayedPush(id[2], inAnHour+`,"dedupUntil":"`+until+`"`)+"]").want(w.t, 200), text)
@@ -29,50 +29,28 @@ func TestAPushNamesTheGroupThatHoldsItsID(t *testing.T) {
 		if unordered {
 			w.unordered()
 		}
-		none, idle := jobid.SlowGroups{}, jobid.SlowGroups{Lagging: new(wire.QueueModeGroup)}
 		w.wantPushed("x", "queued@0")
-		w.wantSlowGroups("x x x", "finished", none) // nobody reads
+		w.wantLagging("x x x", "finished", nil) // nobody reads
 		first := w.job(asWorkers)
-		w.wantSlowGroups("x x x", "finished", none) // one group reads
+		w.wantLagging("x x x", "finished", nil) // one group reads
 		w.ack("completed", "workers", first)
 		w.ack("completed", "", w.job(""))
 
 		w.wantPushed("x/started", "queued@1")
-		w.wantSlowGroups("x x x", "started", none) // both groups wait
+		w.wantLagging("x x x", "started", nil) // both groups wait
 		running := w.job(asWorkers)
-		w.wantSlowGroups("x x x", "finished", none)
-		w.wantSlowGroups("x x x", "started", idle)
+		w.wantLagging("x x x", "finished", nil)
 		w.ack("completed", "workers", running)
-		w.wantSlowGroups("x x x", "finished", idle)
+		w.wantLagging("x x x", "finished", new(wire.QueueModeGroup))
 		w.wantIDWarning(w.wantPushed("x", "duplicate@0"), "")
-		w.wantSlowGroups("a b c", "finished", none)
+		w.wantLagging("a b c", "finished", nil)
 	}
-}
-
-func TestAPushWarnsOfJobsOlderThanTheWindow(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	w, _ := pairWithTimers(t)
-	w.unordered()
-	none := jobid.SlowGroups{}
-	w.wantPushed("old cancelled", "queued@0 queued@1")
-	w.sql(`UPDATE queen.log_segments SET created_at = created_at - interval '61 min';
-UPDATE queen.log_txns SET created_at = created_at - interval '61 min'; UPDATE queen.log_partitions SET oldest_live_at = oldest_live_at - interval '61 min'`)
-	w.wantSlowGroups("a b c", "started", jobid.SlowGroups{Overdue: new("")})
-	w.wantSlowGroups("a b c", "started", none) // duplicates add no run
-	w.wantIDWarning(w.wantPushed("plain", "queued@4"), "")
-	running := w.job(asWorkers)
-	w.act("cancel", `{"offset":1,"consumerGroup":"workers"}`, 200, "waiting")
-	w.wantSlowGroups("d e f", "started", none) // a running job would not hold its id anyway
-	w.wantSlowGroups("old g h", "finished", jobid.SlowGroups{Overdue: new("workers")})
-	w.ack("completed", "workers", running)
-	w.wantSlowGroups("i j k", "finished", none)
 }
 
 func TestAWarningCanQuoteAnyGroup(t *testing.T) {
 	t.Parallel()
 	var p wire.Parser
-	p.Warn(jobid.SlowGroups{Lagging: new("'\n" + strings.Repeat("é", 500))}.Warnings()...)
+	p.Warn(jobid.WarnLagging(new("'\n" + strings.Repeat("é", 500)))...)
 	if got := wire.ParseWarnings(string(p.Header())); len(got) != 1 || !strings.Contains(got[0], "'%27%0A%C3%A9") {
 		t.Errorf("got %q", got)
 	}

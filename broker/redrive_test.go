@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -51,17 +52,21 @@ func (w *world) ended(id string) (r redriveState) {
 	return r
 }
 
-// drain pops everything of a queue and returns the payloads of each partition in order.
-func (w *world) drain(queue string) map[string][]string {
+// payloads reads a partition by offset, which returns the replays of all groups.
+func (w *world) payloads(queue, partition string) (all []string) {
 	w.t.Helper()
-	out := map[string][]string{}
 	for {
-		got := w.pop(queue + "?batch=1000&autoAck=true&partitions=100")
-		if len(got.Messages) == 0 {
-			return out
+		request := fmt.Sprintf(`{"entries":[{"queue":%q,"partition":%q,"offset":%d}]}`, queue, partition, len(all))
+		records := decode[struct {
+			Entries []struct {
+				Records []struct{ Payload json.RawMessage }
+			}
+		}](w.t, w.do("POST", "/api/v1/fetch", request).want(w.t, 200)).Entries[0].Records
+		if len(records) == 0 {
+			return all
 		}
-		for _, m := range got.Messages {
-			out[m.Partition] = append(out[m.Partition], string(m.Data))
+		for _, r := range records {
+			all = append(all, string(r.Payload))
 		}
 	}
 }
@@ -89,7 +94,7 @@ func TestRedriveKeepsOrderAndRate(t *testing.T) {
 	if p := r.Progress; r.State != "done" || p.Moved != 1000 || p.Duplicate+p.Failed+p.Gone+p.Remaining != 0 || !p.Done || r.FinishedAt == nil {
 		t.Errorf("%+v", r)
 	}
-	got := w.drain("q")
+	got := map[string][]string{"one": w.payloads("q", "one"), "two": w.payloads("q", "two")}
 	for partition, n := range map[string]int{"one": 600, "two": 400} {
 		if len(got[partition]) != n {
 			t.Fatalf("%s has %d messages", partition, len(got[partition]))
@@ -192,7 +197,7 @@ func TestARedriveSurvivesItsBroker(t *testing.T) {
 	if held, err := db.SettleRedrive(t.Context(), dead, page[99].LetterKey, 0); err != nil || held {
 		t.Errorf("the late holder settles: %v %v", held, err)
 	}
-	got := w.drain("q")["p"]
+	got := w.payloads("q", "p")
 	if len(got) != 400 {
 		t.Fatalf("%d messages", len(got))
 	}
@@ -238,7 +243,7 @@ func TestAStoppedBrokerHandsItsRedriveOver(t *testing.T) {
 	if r := other.ended(id); r.State != "done" || r.Progress.Moved != 300 {
 		t.Errorf("%+v", r)
 	}
-	if n := len(other.drain("q")["p"]); n != 300 {
+	if n := len(other.payloads("q", "p")); n != 300 {
 		t.Errorf("%d messages", n)
 	}
 }
@@ -286,7 +291,7 @@ func TestARedriveCountsWhatItCannotMove(t *testing.T) {
 	if n := w.letters("").Total; n != 3 {
 		t.Errorf("%d letters left", n)
 	}
-	if n := len(w.drain("q")["p"]); n != 7 {
+	if n := len(w.payloads("q", "p")); n != 7 {
 		t.Errorf("%d messages", n)
 	}
 }
@@ -309,7 +314,7 @@ func TestARedriveToAnotherPartition(t *testing.T) {
 	if r.State != "done" || r.Progress.Moved != 10 {
 		t.Errorf("%+v", r)
 	}
-	if n := len(w.drain("r")["all"]); n != 10 {
+	if n := len(w.payloads("r", "all")); n != 10 {
 		t.Errorf("%d messages", n)
 	}
 	w.bulk("q", "a", 500)
@@ -387,7 +392,7 @@ func TestALimitedRedriveMovesTheOldest(t *testing.T) {
 	if end := w.ended(r.ID.String()); end.State != "done" || end.Progress.Moved != 30 || end.Limit == nil || *end.Limit != 30 {
 		t.Errorf("%+v", end)
 	}
-	if got := w.drain("q")["p"]; len(got) != 30 || got[29] != `{"n": 30}` {
+	if got := w.payloads("q", "p"); len(got) != 30 || got[29] != `{"n": 30}` {
 		t.Errorf("moved %v", got)
 	}
 }
@@ -543,7 +548,7 @@ func TestRedriveFailsAfterRepeatedRollbacksAndCanResume(t *testing.T) {
 	if r := w.ended(w.redrive(`{"queue":"q","rate":1000}`).ID); r.State != "done" || r.Progress.Moved != 50 {
 		t.Fatalf("%+v", r)
 	}
-	if n := len(w.drain("q")["p"]); n != 300 {
+	if n := len(w.payloads("q", "p")); n != 300 {
 		t.Errorf("%d messages, want each of 300 once", n)
 	}
 }

@@ -235,6 +235,9 @@ func (t *transactionCall) runAlone() error {
 		if err := t.batch.resolve(t.batch.groups); err != nil {
 			return err
 		}
+		if err := t.batch.checkWindows(); err != nil {
+			return err
+		}
 		err := t.attempt()
 		if errors.Is(err, store.ErrTimerPartitionChanged) {
 			t.b.timers.Forget(t.in.Timers)

@@ -4,6 +4,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
@@ -28,7 +29,11 @@ func (t *transactionCall) prepareTimers() (err error) {
 		t.rejected = &rejection{wire.ReasonTimerHorizon, e.Text(), -1, e.Code}
 		return nil
 	}
-	return err
+	if err != nil || !t.markSuccessors() {
+		return err
+	}
+	t.in.Rules = new(jobid.Rules)
+	return t.prepareTimers() // the check of the ids depends on their rule
 }
 
 // refuseTransaction responds 403 instead of the usual 503 when key-value or timer operations are paused, so that SDKs do

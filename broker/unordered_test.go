@@ -293,7 +293,7 @@ func TestARunningOrWaitingJobCanBeDeadLetteredByHand(t *testing.T) {
 	for range 3 {
 		rest = append(rest, w.job("").TransactionID)
 	}
-	if dead := w.deadLetterIDs(); !slices.Equal(dead, []string{"p1", "p3"}) || !slices.Equal(rest, []string{"p0", "p2", "p4"}) {
+	if dead := w.deadLetterIDs(); !slices.Equal(dead, []string{"p1", "p3"}) || !slices.Equal(rest, []string{"p0", "p4", "p2"}) {
 		t.Errorf("dead letters %v, delivered %v", dead, rest)
 	}
 }

@@ -104,8 +104,8 @@ type Destination struct {
 }
 
 // ReplayDeadLetter moves a dead letter back to the end of the partition it came from, or to another one, in one commit:
-// it is never lost and never there twice. All groups see it again. A letter that is gone is an [*Error] with Status 404;
-// so is one that an earlier request of this call moved without an answer, with an unknown outcome.
+// it is never lost and never there twice. In its own partition, only the group that gave it up receives it. A letter that is
+// gone is an [*Error] with Status 404; so is one that an earlier request of this call moved without an answer, with an unknown outcome.
 func (c *Client) ReplayDeadLetter(ctx context.Context, id string, to *Destination) (PushResult, error) {
 	var answer struct {
 		As PushResult `json:"replayedAs"`

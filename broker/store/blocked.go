@@ -15,7 +15,8 @@ var (
 	blockedPartitions = statement(`SELECT queen.pending_since(b.id, b.blocked_at - 1), b.* FROM (
     SELECT count(*) OVER (), q.name AS queue, p.name, p.id, p.uid, k.consumer_group, s.blocked_at, c.pending - (s.blocked_at - c.first_pending), d.*
     FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id,
-         queen.cursor_summary(k, p) s, queen.job_counts(k, p.log_start, p.last_offset) c, queen.job_delivery(k, p.log_start, s.blocked_at) d
+         queen.cursor_summary(k, p) s, queen.own_job_counts(k, p, k.consumer_group, p.log_start) c,
+         queen.job_delivery(k, p.log_start, s.blocked_at) d
     WHERE q.tenant_id = $1 AND ($2::text IS NULL OR q.name = $2) AND ($3::text IS NULL OR k.consumer_group = $3) AND s.blocked_at IS NOT NULL
     ORDER BY d.attempts DESC, q.name, p.name, k.consumer_group LIMIT $4
 ) b ORDER BY b.attempts DESC, b.queue, b.name, b.consumer_group`)

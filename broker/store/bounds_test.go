@@ -41,6 +41,8 @@ var tableBounds = map[string]bound{
 	"dedup_runs":          {limit: "retention", other: "a few rows per partition with thousands of hashes"},
 
 	"replays":             {other: "the newest 100,000 of a tenant, each with an error of 256 characters"},
+	"replay_targets":      {other: "at most a row per retained copy of a dead letter; deleted with its messages"},
+	"held_ids":            {other: "a row per retained job with dedupUntil, until every group has finished it; see hold_ids"},
 	"log_spans":           {other: "at most 10,000 per cursor, each for unfinished messages, with an error of 256 characters"},
 	"cancelled_jobs":      {other: "at most 10,000 per cursor; deleted with their messages, or by expire_cancels"},
 	"kafka_producers":     {other: "the newest 100,000 of a tenant, for a day; see purge_kafka_producers"},

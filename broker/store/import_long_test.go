@@ -54,6 +54,8 @@ func TestAnImportRefusesInvalidRows(t *testing.T) {
 		{"log_spans", "deliveries", []byte("2147483647"), "log_spans: a count"},
 		{"cancelled_jobs", "offset_", []byte("1000"), "cancelled_jobs: the job"},
 		{"cancelled_jobs", "offset_", []byte("1"), "log_consumers: the cursor does not match its cancelled jobs"},
+		{"replay_targets", "last_offset", binary64(1000), "replay_targets: the range"},
+		{"held_ids", "offset_", binary64(1000), "held_ids: the job"},
 		{"crash_suspects", "queue_id", []byte("999"), "crash_suspects: the partition"},
 		{"redrives", "fence", []byte("9223372036854775800"), "redrives: fence"},
 		{"redrives", "rate", []byte("1000000"), "redrives: rate"},

@@ -151,7 +151,7 @@ FROM (SELECT coalesce(array_agg(r), ARRAY[ROW($4::text, NULL, NULL, NULL, NULL):
 LEFT JOIN queen.group_registrations r ON r.tenant_id = $1 AND r.queue = $3 AND r.consumer_group = $4
 LEFT JOIN queen.log_partitions p ON p.queue_id = $2 AND (SELECT queen.owns_queue($1, $2))
 LEFT JOIN LATERAL (
-    SELECT c.* FROM queen.log_consumers k, queen.job_counts(k, p.log_start, p.last_offset) c
+    SELECT c.* FROM queen.log_consumers k, queen.own_job_counts(k, p, k.consumer_group, p.log_start) c
      WHERE k.partition_id = p.id AND k.consumer_group = $4 OFFSET 0) c ON true
 ORDER BY p.name`)
 

@@ -5,12 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/internal/joblist"
 	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 
-// The steps of TestMixedUseLosesNoWork for rate limits, delayed pushes and reused ids.
+// The steps of TestMixedUseLosesNoWork for rate limits, replays, delayed pushes and reused ids.
 
 func (m *mixed) limitRate(p *mixedProgress) {
 	m.makeUnordered()
@@ -38,6 +40,29 @@ func (m *mixed) countDeliveries(p *mixedProgress, n int) {
 	}
 }
 
+// replay puts one of the group's dead letters back into its partition.
+func (m *mixed) replay(p *mixedProgress) {
+	if l := m.someLease(p); len(p.dead) == 0 && l != nil {
+		m.send(p, l, AckItem{Offset: l.offsets[0], Status: wire.AckDLQ})
+	}
+	if len(p.dead) == 0 {
+		return
+	}
+	var letter uuid.UUID
+	m.scan("SELECT id FROM queen.log_dlq WHERE partition_id = $1 AND consumer_group = $2 AND offset_ = $3 LIMIT 1",
+		[]any{p.id, p.group.name, p.dead[0]}, &letter)
+	id := LetterPrefix + letter.String()
+	s := m.segmentOf(p.lane, id)
+	v, err := m.store.MoveLetters(m.ctx, &Move{
+		Tenant: m.tenant, Letters: []uuid.UUID{letter}, Partition: Partition{ID: p.id, UID: p.uid},
+		RawBytes: s.RawBytes, Blob: s.Blob, Hashes: s.Hashes,
+	})
+	m.must(err)
+	m.check("replay", v.Outcome, MoveDone)
+	p.dead = p.dead[1:]
+	m.addMessage(p, mixedMessage{id: id, segmentEnd: v.Base, replayFor: p.group})
+}
+
 // holder returns the offset of the job in the log that makes a push a duplicate, or -1.
 func (m *mixed) holder(p *mixedProgress, id string, until wire.DedupUntil) int64 {
 	at := int64(len(p.messages)) - 1
@@ -48,13 +73,19 @@ func (m *mixed) holder(p *mixedProgress, id string, until wire.DedupUntil) int64
 		return at
 	}
 	readers := slices.DeleteFunc(slices.Clone(m.groups), func(g *mixedGroup) bool { return !g.reads })
-	if at >= p.start && (len(readers) == 0 || slices.ContainsFunc(readers, func(g *mixedGroup) bool {
-		j := g.progress[p.number].jobs[at]
-		return !j.done && (until == wire.DedupUntilFinished || j.attempts == 0)
-	})) {
-		return at
+	if at < p.start {
+		return -1
 	}
-	return -1
+	started, finished := false, len(readers) > 0
+	for _, g := range readers {
+		j := g.progress[p.number].jobs[at]
+		started = started || j.done || j.attempts > 0
+		finished = finished && j.done
+	}
+	if finished || started && until == wire.DedupUntilStarted {
+		return -1
+	}
+	return at
 }
 
 // pushUnique pushes up to three ids with dedupUntil.

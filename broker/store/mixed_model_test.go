@@ -24,6 +24,7 @@ type mixedMessage struct {
 	id         string
 	hours      int // its age
 	segmentEnd int64
+	replayFor  *mixedGroup // the only group that gets it; nil: all
 }
 
 type mixedGroup struct {
@@ -51,6 +52,12 @@ type mixedLease struct {
 	id               string
 	offsets          []int64 // unfinished
 	ordered, expired bool
+}
+
+// skips reports whether a message is another group's replay.
+func (p *mixedProgress) skips(at int64) bool {
+	owner := p.messages[at].replayFor
+	return owner != nil && owner != p.group
 }
 
 // unfinished returns the retained offsets that the group has yet to finish.
@@ -138,7 +145,7 @@ func (p *mixedProgress) cancelOutcome(at int64, unordered bool) (outcome string,
 func (p *mixedProgress) moveTo(next int64) {
 	p.leases = nil
 	for at := range p.jobs {
-		p.jobs[at] = mixedJob{done: int64(at) < next}
+		p.jobs[at] = mixedJob{done: int64(at) < next || p.skips(int64(at))}
 	}
 }
 
@@ -222,6 +229,6 @@ func (p *mixedProgress) ackOrdered(items []AckItem, r mixedRetries) {
 // finishThrough is progress on an ordered queue, which restarts the failure count.
 func (p *mixedProgress) finishThrough(last int64) {
 	for at := range p.jobs {
-		p.jobs[at].done, p.jobs[at].failures = int64(at) <= last, 0
+		p.jobs[at].done, p.jobs[at].failures = int64(at) <= last || p.skips(int64(at)), 0
 	}
 }

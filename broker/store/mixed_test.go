@@ -17,6 +17,7 @@ import (
 
 // Random programs mix the features that tenants mix, and check that:
 //   - a message leaves a group only through an ack that covers it, a dead letter, a cancel, a seek, an age limit or DeleteRecords;
+//   - a replay reaches only the group that gave its message up;
 //   - repeated failures end in a dead letter;
 //   - a message that is due is listed by Pending and delivered;
 //   - a rate limit is never exceeded, and holds back nothing below it;
@@ -67,6 +68,7 @@ var mixedSteps = map[string]func(*mixed, *mixedProgress){
 	"push unique":    (*mixed).pushUnique,
 	"reuse an id":    func(m *mixed, p *mixedProgress) { m.take(p); m.pushUnique(p) },
 	"push more":      (*mixed).produce,
+	"replay":         (*mixed).replay,
 	"retain":         (*mixed).ageAndTrim,
 	"retry all":      (*mixed).retryAll,
 	"retry one":      (*mixed).retryOne,
@@ -153,7 +155,8 @@ func (m *mixed) produce(p *mixedProgress) {
 func (m *mixed) addMessage(p *mixedProgress, message mixedMessage) {
 	p.messages = append(p.messages, message)
 	for _, g := range m.groups {
-		g.progress[p.number].jobs = append(g.progress[p.number].jobs, mixedJob{})
+		each := g.progress[p.number]
+		each.jobs = append(each.jobs, mixedJob{done: each.skips(int64(len(each.jobs)))})
 	}
 }
 
@@ -479,7 +482,9 @@ func (m *mixed) ageAndTrim(aged *mixedProgress) {
 			msg, needs := p.messages[at], m.neededBy(p.number, at, at)
 			switch {
 			case at >= p.start:
-				if msg.hours > 1 || msg.hours == 1 && m.neededBy(p.number, 0, msg.segmentEnd) == "" {
+				// Completed retention also waits until the other groups have polled past a replay.
+				afterReplay := slices.ContainsFunc(p.messages[p.start:at+1], func(each mixedMessage) bool { return each.replayFor != nil })
+				if msg.hours > 1 || msg.hours == 1 && m.neededBy(p.number, 0, msg.segmentEnd) == "" && !afterReplay {
 					m.rt.Fatalf("retention keeps offset %d of partition %d", at, p.number)
 				}
 				continue

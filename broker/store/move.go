@@ -50,6 +50,7 @@ const (
 	MoveMissing                      // nothing done: the partition is gone
 	MoveLost                         // nothing done: the redrive ended, or another broker holds it
 	MovePlain                        // nothing done: the partition takes encrypted messages only; look it up again
+	MoveNoReader                     // nothing done: a copy would be for a group that no longer reads the partition
 )
 
 // MoveVerdict answers a Move.
@@ -63,7 +64,8 @@ type MoveVerdict struct {
 
 // MoveLetters puts dead letters back into the log and deletes them, all in one commit: at every moment a message is
 // either dead or in the log, and a crash moves all or none. It waits for the partition, and for a lone letter that
-// another session is moving; a Move of several letters does not wait for letters.
+// another session is moving; a Move of several letters does not wait for letters. A copy in its original's partition is
+// delivered only to the dead letter's group.
 func (s *Store) MoveLetters(ctx context.Context, m *Move) (MoveVerdict, error) {
 	var redrive *uuid.UUID
 	var fence int64

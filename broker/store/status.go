@@ -68,7 +68,7 @@ type Leases struct {
 var leases = statement(`SELECT q.name, sum(c.leases)::bigint, count(DISTINCT p.id) FILTER (WHERE c.leases > 0),
     sum(c.running)::bigint, sum(k.total_consumed)::bigint
 FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id,
-     queen.job_counts(k, p.log_start, p.last_offset) c
+     queen.own_job_counts(k, p, k.consumer_group, p.log_start) c
 WHERE q.tenant_id = $1 GROUP BY q.id`)
 
 // Leases sums up the cursors of the tenant, in all and how much was consumed of each queue. Its cost follows the

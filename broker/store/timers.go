@@ -11,7 +11,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -21,7 +20,7 @@ var (
 	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
 FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14)`)
 	// The condition names no column, so PostgreSQL checks it before it calls the routine.
-	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging, overdue
+	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging
 FROM queen.push_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)
 WHERE NOT ($20 AND queen.needs_long_search($6, $15, $18, $16, $17))`)
 	confirmTimers = statement(`SELECT FROM queen.confirm_timers($1)`)
@@ -38,8 +37,8 @@ type TimerCall struct {
 	MaxTimers *int64 // nil: unlimited
 	Writes    []TimerWrite
 
-	RepeatsCancelled bool             // set by the store: a delayed push is a duplicate of a cancelled job
-	SlowGroups       jobid.SlowGroups // set by the store
+	RepeatsCancelled bool    // set by the store: a delayed push is a duplicate of a cancelled job
+	LaggingGroup     *string // set by the store; see jobid.WarnLagging
 }
 
 // TimerWrite is an operation that is ready to be stored. A cancel has only Op.
@@ -211,7 +210,7 @@ func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
 	var pendingTimes []time.Time
 	into := []any{&refused, &pending, &now, &oldTxns}
 	if c.pushes() {
-		into = append(into, &duplicates, &pendingIDs, &pendingTimes, &c.RepeatsCancelled, &c.SlowGroups.Lagging, &c.SlowGroups.Overdue)
+		into = append(into, &duplicates, &pendingIDs, &pendingTimes, &c.RepeatsCancelled, &c.LaggingGroup)
 	}
 	if err := row.Scan(into...); errors.Is(err, pgx.ErrNoRows) {
 		out.Err = longSearchError()

@@ -18,7 +18,7 @@ var (
 	// Without duplicates, idHolders returns one row with the ordinal 0.
 	idHolders = statement(`WITH owned AS MATERIALIZED (SELECT queen.owned_partitions($1, $3, $4) AS ids),
 h AS MATERIALIZED (SELECT h.* FROM owned, queen.id_holders($1, $2, ids, $5, $6, $7, $8, $9, $10) h)
-SELECT coalesce(ordinal, 0), coalesce(at_offset, 0), coalesce(created_at, now()), cancelled IS TRUE, message_id, lagging, overdue
+SELECT coalesce(ordinal, 0), coalesce(at_offset, 0), coalesce(created_at, now()), cancelled IS TRUE, message_id, lagging
 FROM owned, queen.id_warnings(ids, $7, $8, $10, ARRAY(SELECT ordinal FROM h), ARRAY(SELECT at_offset FROM h)) LEFT JOIN h ON true ORDER BY 1`)
 )
 
@@ -80,7 +80,7 @@ func (x *transact) findHolders(ctx context.Context, conn *pgx.Conn) error {
 		var ordinal int
 		var d Dup
 		var delayed pgtype.UUID
-		_, err = pgx.ForEachRow(rows, []any{&ordinal, &d.Offset, &d.CreatedAt, &d.Cancelled, &delayed, &rules.SlowGroups.Lagging, &rules.SlowGroups.Overdue}, func() error {
+		_, err = pgx.ForEachRow(rows, []any{&ordinal, &d.Offset, &d.CreatedAt, &d.Cancelled, &delayed, &rules.LaggingGroup}, func() error {
 			if ordinal == 0 {
 				return nil
 			}

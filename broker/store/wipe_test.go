@@ -115,6 +115,8 @@ func (w *world) fill(name string) tenancy {
 		w.t.Fatalf("%+v", vs[0])
 	}
 	w.exec("SELECT queen.record_replays($1, array_agg(id), $2, '{2}') FROM queen.log_dlq WHERE tenant_id = $1", of.id, ps[0].ID)
+	w.exec("SELECT queen.target_replays($1, array_agg(id), $2, 2) FROM queen.log_dlq WHERE tenant_id = $1", of.id, ps[0].ID)
+	w.exec("SELECT queen.hold_ids($1, $2, '{1}', ARRAY[$3::bytea])", of.id, ps[0].ID, hashOf("m1"))
 	_, err = w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true}, nil)
 	must(err)
 	_, err = w.store.Seek(w.ctx, of.id, "never-popped", "sales.orders", "a", wire.Seek{ToEnd: true}, nil)
@@ -231,7 +233,8 @@ func TestAWipeLeavesNothingOfTheTenantAndAllOfTheOthers(t *testing.T) {
 		}
 	}
 	want := []string{
-		"kv", "ephemeral queues", "redrives", "timers", "dead letters", "streams", "kafka groups", "partitions", "queues", "log", "registrations", "traces", "history", "tenant",
+		"kv", "ephemeral queues", "redrives", "timers", "dead letters", "job ids", "streams", "kafka groups", "partitions", "queues", "log",
+		"registrations", "traces", "history", "tenant",
 	}
 	if !slices.Equal(order, want) {
 		t.Errorf("the order of the steps: %v", order)

@@ -233,6 +233,20 @@ CREATE TABLE queen.heartbeat (
     CHECK (only_row)
 );
 
+CREATE TABLE queen.held_ids (
+    tenant_id uuid NOT NULL,
+    partition_uid uuid NOT NULL,
+    partition_id bigint NOT NULL,
+    offset_ bigint NOT NULL,
+    hash bytea NOT NULL,
+    PRIMARY KEY (tenant_id, partition_uid, offset_),
+    CHECK (octet_length(hash) = 16)
+);
+CREATE INDEX held_ids_hash ON queen.held_ids USING btree (partition_id, hash, offset_);
+CREATE TRIGGER fence_delete AFTER DELETE ON queen.held_ids REFERENCING OLD TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queen.fence_writes('partition_uid', 'offset_');
+CREATE TRIGGER fence_insert AFTER INSERT ON queen.held_ids REFERENCING NEW TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queen.fence_writes('partition_uid', 'offset_');
+CREATE TRIGGER fence_update AFTER UPDATE ON queen.held_ids REFERENCING NEW TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queen.fence_writes('partition_uid', 'offset_');
+
 CREATE TABLE queen.idle_polls (
     shard smallint NOT NULL,
     broker_id uuid NOT NULL,
@@ -361,6 +375,7 @@ CREATE TABLE queen.log_consumers (
     cancels integer,
     next_cancelled bigint,
     recent_deliveries bigint[],
+    retried_last boolean,
     PRIMARY KEY (partition_id, consumer_group),
     FOREIGN KEY (partition_id) REFERENCES queen.log_partitions(id) ON DELETE CASCADE,
     CHECK (batch_end >= committed) NOT VALID,
@@ -420,6 +435,7 @@ CREATE TABLE queen.log_partitions (
     idle_since timestamp with time zone,
     moving_tenant uuid,
     queue_uid uuid,
+    last_replay bigint,
     UNIQUE (queue_id, name),
     UNIQUE (uid),
     PRIMARY KEY (id)
@@ -680,6 +696,21 @@ CREATE INDEX redrives_unbilled ON queen.redrives USING btree (tenant_id) WHERE (
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.redrives FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
 CREATE TRIGGER shrink BEFORE UPDATE OF state ON queen.redrives FOR EACH ROW WHEN (new.state <> 'running'::text) EXECUTE FUNCTION queen.shrink_redrive();
 
+CREATE TABLE queen.replay_targets (
+    tenant_id uuid NOT NULL,
+    partition_uid uuid NOT NULL,
+    partition_id bigint NOT NULL,
+    first_offset bigint NOT NULL,
+    last_offset bigint NOT NULL,
+    consumer_group text COLLATE "C" NOT NULL,
+    PRIMARY KEY (partition_id, first_offset),
+    CHECK (first_offset <= last_offset)
+);
+CREATE INDEX replay_targets_tenant ON queen.replay_targets USING btree (tenant_id, partition_uid, first_offset);
+CREATE TRIGGER fence_delete AFTER DELETE ON queen.replay_targets REFERENCING OLD TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queen.fence_writes('partition_uid', 'first_offset');
+CREATE TRIGGER fence_insert AFTER INSERT ON queen.replay_targets REFERENCING NEW TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queen.fence_writes('partition_uid', 'first_offset');
+CREATE TRIGGER fence_update AFTER UPDATE ON queen.replay_targets REFERENCING NEW TABLE AS changed FOR EACH STATEMENT EXECUTE FUNCTION queen.fence_writes('partition_uid', 'first_offset');
+
 CREATE TABLE queen.replays (
     tenant_id uuid NOT NULL,
     seq bigint NOT NULL,
@@ -821,6 +852,7 @@ CREATE TABLE queen.timers (
     txn text NOT NULL,
     producer_sub text NOT NULL,
     payload bytea NOT NULL,
+    holds_id boolean NOT NULL DEFAULT false,
     PRIMARY KEY (tenant_id, queue, timer_key)
 );
 CREATE INDEX timers_by_txn ON queen.timers USING btree (hashtextextended(txn, partition_id), deliver_at, updated_at) WHERE (((octet_length(timer_key) = 37) AND (rtrim(timer_key, '0123456789abcdef'::text) = 'push:'::text)) IS FALSE);

@@ -111,6 +111,20 @@ func TestReleasedBrokerSettlesJobsLeasedInAPush(t *testing.T) {
 	old("GET", "/resources/queues/q/depth", "").shows(t, 200, `"partition":"Default","pending":0`)
 }
 
+func TestReleasedBrokersKeepAReplayToItsGroup(t *testing.T) {
+	old, today := brokersSideBySide(t, lastRelease(t))
+	const pop = "/pop/queue/q?subscriptionMode=all&wait=true&consumerGroup="
+	today("POST", "/push", `{"items":[{"queue":"q","transactionId":"order","payload":1}]}`).shows(t, 201)
+	old("GET", pop+"billing&autoAck=true", "").shows(t, 200, `"data":1`)
+	m := decode[apitest.Popped](t, old("GET", pop+"shipping", "").body).Messages[0]
+	old("POST", "/ack", fmt.Sprintf(`{"transactionId":"order","partitionId":%q,"leaseId":%q,"consumerGroup":"shipping","status":"dlq"}`,
+		m.PartitionID, m.LeaseID)).shows(t, 200, `"dlq":true`)
+	old("POST", "/messages/"+m.PartitionID+"/order/retry", "").shows(t, 200, `"moved"`)
+	today("POST", "/push", `{"items":[{"queue":"q","payload":2}]}`).shows(t, 201)
+	old("GET", pop+"billing&batch=1", "").shows(t, 200, `"data":2`)
+	old("GET", pop+"shipping&batch=1", "").shows(t, 200, `"data":1`)
+}
+
 func TestReleasedBrokersServeReusedIDs(t *testing.T) {
 	rel := lastRelease(t)
 	const push = `{"items":[{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"finished"}]}`

@@ -17,11 +17,14 @@ import (
 )
 
 // A replay appends a dead letter to a partition and deletes it, in one transaction. The new transaction id derives
-// from the dead letter's id, so repeating a replay adds no second message. Every group receives the message again.
-// Redrives move dead letters the same way.
+// from the dead letter's id, so repeating a replay adds no second message. In the original's partition, only the group
+// that gave it up receives it. Redrives move dead letters the same way.
 
 // replayTries limits attempts when the destination is concurrently deleted or switched to encryption.
 const replayTries = 3
+
+var errNoReader = wire.Errorf(wire.Conflict, "the dead letter's consumer group no longer reads this queue, "+
+	"so nobody would get the replay; start that group again, name another destination, or push the payload")
 
 // replayDeadLetter replays the dead letter with the id of the path, to another partition when the body names one.
 func (api *API) replayDeadLetter(x *httpapi.Exchange) error {
@@ -108,6 +111,8 @@ func (api *API) replay(x *httpapi.Exchange, l *store.Letter, to store.Pair) erro
 			return replyReplayed(x, l, &part, wire.Duplicate, v.Dups[0].Offset, v.Dups[0].CreatedAt)
 		case store.MoveChanged:
 			return letterGone(x, l.ID)
+		case store.MoveNoReader:
+			return replayFailed(x, l.ID, errNoReader)
 		}
 		api.Names.Forget(x.Caller.Tenant, part.Queue)
 	}

@@ -144,7 +144,7 @@ type redriveRun struct {
 	renewed time.Time // last lease renewal
 	done    int       // steps that were committed
 
-	undecryptable int // letters of the page that could not be decrypted; they stay
+	skipped int // letters of the page that cannot be decrypted, or whose group is gone; they stay
 }
 
 // runWithRetries calls moveAll and retries after rollbacks. After redriveTries in a row it returns the reason for
@@ -190,13 +190,13 @@ func (run *redriveRun) moveAll(ctx context.Context) (reason string, err error) {
 			return "", err
 		}
 		failed := 0
-		run.undecryptable = 0
+		run.skipped = 0
 		for _, part := range run.byDestination(page, &failed) {
 			if reason, err := run.moveBatch(ctx, part); reason != "" || err != nil {
 				return reason, err
 			}
 		}
-		held, err := run.api.DB.SettleRedrive(ctx, run.r, page[len(page)-1].LetterKey, failed+run.undecryptable)
+		held, err := run.api.DB.SettleRedrive(ctx, run.r, page[len(page)-1].LetterKey, failed+run.skipped)
 		if err != nil {
 			return "", err
 		}
@@ -341,7 +341,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	case errors.Is(err, seal.ErrNoKey):
 		return "", err // a broker with a key will resume
 	case len(letters) == 1:
-		run.undecryptable++
+		run.skipped++
 		run.api.Log.Error("cannot decrypt dead letter; redrive skips it", "redrive", run.r.ID, "letter", letters[0].ID, "err", err)
 		return "", nil
 	default:
@@ -356,6 +356,9 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 		return "", errLost
 	case v.Outcome == store.MoveMissing:
 		return run.missing(), nil
+	case v.Outcome == store.MoveNoReader && len(letters) == 1:
+		run.skipped++
+		return "", run.renew(ctx)
 	case v.Outcome == store.MovePlain:
 		to.Encrypted = true // enabled after the lookup
 		run.next = run.next.Add(-run.cost(len(items)))
@@ -368,7 +371,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	if v.Outcome == store.MoveDone || len(letters) == 1 {
 		return "", nil
 	}
-	return run.moveEach(ctx, to, items) // some are deleted, locked or duplicates
+	return run.moveEach(ctx, to, items) // some are deleted, locked, duplicates or without a reader
 }
 
 // moveEach moves a chunk one by one, without charging the rate limit again.

@@ -11,7 +11,13 @@ type Rules struct {
 	Batches []Batch // one for each segment of the transaction
 	SkipAll bool    // duplicates without dedupUntil are skipped too, instead of causing a rollback
 
-	SlowGroups SlowGroups // set by the store, for the pushes without a delay
+	LaggingGroup *string // set by the store, for the pushes without a delay; see WarnLagging
+}
+
+// ErrNoWindow returns the refusal of dedupUntil on a queue that remembers no ids.
+func ErrNoWindow(queue string) error {
+	return wire.Errorf(wire.InvalidRequest,
+		"dedupUntil cannot work on queue %q, whose dedupWindowSeconds is 0; set that option above 0, or leave out dedupUntil", queue)
 }
 
 // Batch is the content of one segment, so that the store can encode it again without its duplicates.

@@ -51,6 +51,9 @@ func (s *Service) Prepare(caller *authn.Identity, ops []wire.TimerOp) (*store.Ti
 		return nil, err
 	}
 	for i, w := range schedules {
+		if w.Op.DedupUntil != "" && partitions[i].DedupWindow == 0 {
+			return nil, jobid.ErrNoWindow(w.Op.Queue)
+		}
 		frames, err := s.deps.Payloads.Seal(&partitions[i], []segment.Frame{{TransactionID: string(w.Op.TransactionID), Payload: w.Op.Content()}})
 		if err != nil {
 			return nil, err
@@ -96,14 +99,11 @@ func (s *Service) Forget(call *store.TimerCall) {
 // Committed wakes the firing loop if a timer of the call is due before its next poll, adds its warnings, and counts the timers that it stored.
 func (s *Service) Committed(x *httpapi.Exchange, call *store.TimerCall, results []wire.TimerResult) (scheduled int) {
 	s.deps.UsageChanged()
-	x.Parser.Warn(call.SlowGroups.Warnings()...)
+	x.Parser.Warn(jobid.WarnLagging(call.LaggingGroup)...)
 	if call.RepeatsCancelled {
 		x.Parser.Warn(jobid.WarnCancelled)
 	}
 	for i, w := range call.Writes {
-		if w.Op.DedupUntil != "" && w.Partition.DedupWindow == 0 {
-			x.Parser.Warn(jobid.WarnNoWindow)
-		}
 		if w.Op.Cancel || results[i].Status == wire.TimerDuplicate {
 			continue
 		}

@@ -18,7 +18,7 @@
 -- history is the delivery history before this claim (queen.past_deliveries), and attempt is that of the first message.
 -- failures counts those of the message at failed_offset; the other messages have none.
 -- A partition that waits for a retry has nothing until visible_at. A cursor that queen.claim_spans serves looks leased.
--- A paused group has nothing.
+-- A paused group has nothing. A batch starts after another group's replays, which moves the cursor, and ends before the next one.
 --
 -- p_max_deliveries[i] is the queue's option, 0 or NULL for none. A message whose leases keep expiring is isolated: a pop
 -- takes it alone or stops before its partition. A suspect (01_suspects.sql) also waits for its turn, and has nothing until
@@ -71,14 +71,19 @@ BEGIN
     END IF;
     RETURN QUERY
     WITH candidates AS (
-        -- What the snapshot shows of each candidate. want is the first offset that can exist behind the cursor.
+        -- What the snapshot shows of each candidate. want is the first offset that can exist behind the cursor, and reach the last
+        -- that a batch may have. passed is NULL unless the group skips replays at the cursor, and then the last of them.
         SELECT c.pos, c.wish, c.id, p_group[c.wish] AS grp, p_budget[c.wish] AS budget,
                p_conflate[c.wish] AS conflate, p.uid, p.name, p.last_offset, p.retained_bytes, p.sealed, k.committed, k.lease_expires_at,
                k.version, k.retry_at, k.history, k.expired, k.exhausted_at, p.queue_id,
                CASE WHEN queen.is_suspect(k.expired) AND k.exhausted_at IS NULL AND NOT p.paused AND (k.retry_at > v_now) IS NOT TRUE
                     THEN queen.admit_suspect(p.queue_id, c.id, p_group[c.wish], k.expired, coalesce(k.lease_expires_at, v_now), NULL)
                END AS held_until,
-               greatest(k.committed + 1, p.log_start) AS want,
+               coalesce(k.want, p.log_start) AS want, nullif(k.want, greatest(k.committed + 1, p.log_start)) - 1 AS passed,
+               CASE WHEN (p.last_replay >= k.want) IS NOT TRUE THEN p.last_offset
+                    WHEN p_conflate[c.wish] THEN queen.nearest_job(c.id, p_group[c.wish], p.last_offset, p_backward => true)
+                    ELSE queen.before_skipped(c.id, p_group[c.wish], k.want, least(p.last_offset, k.want + p_budget[c.wish])) END AS reach,
+               p.last_replay,
                CASE WHEN p_window_ms[c.pos] > 0
                      AND (p_window_full[c.pos] <= 0
                           OR p.last_offset - greatest(k.committed, p.log_start - 1) < p_window_full[c.pos])
@@ -93,7 +98,7 @@ BEGIN
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(wish, id, pos)
           LEFT JOIN LATERAL (
                 -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
-                SELECT p.id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed, p.queue_id,
+                SELECT p.id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed, p.queue_id, p.last_replay,
                        EXISTS (SELECT FROM queen.paused_groups z
                                 WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.wish] OFFSET 0) AS paused
                   FROM queen.log_partitions p
@@ -106,6 +111,9 @@ BEGIN
                              AND queen.caused_expiry(p.queue_id, c.id, p_group[c.wish], k.worker_id, least(k.lease_acquired_at, k.lease_expires_at))
                             THEN k.alone_at END AS exhausted_at
                   FROM (SELECT k.committed, k.xmin AS version, k.retry_at, k.worker_id, k.lease_acquired_at,
+                               CASE WHEN p.last_replay > k.committed
+                                    THEN queen.nearest_job(p.id, k.consumer_group, greatest(k.committed + 1, p.log_start))
+                                    ELSE greatest(k.committed + 1, p.log_start) END AS want,
                                CASE WHEN k.handed_to IS NULL THEN k.lease_expires_at ELSE v_now + interval '1 s' END AS lease_expires_at,
                                CASE WHEN k.lease_alone THEN k.batch_end END AS alone_at,
                                CASE WHEN greatest(k.delivered_to, k.earlier_deliveries[1]) > k.committed
@@ -116,7 +124,8 @@ BEGIN
                          WHERE k.partition_id = p.id AND k.consumer_group = p_group[c.wish] LIMIT 1) k
                  CROSS JOIN LATERAL (
                         SELECT CASE WHEN k.history IS NOT NULL AND NOT p_auto[c.wish] THEN queen.expiries_against(p.queue_id, k.history,
-                                    CASE WHEN p_conflate[c.wish] THEN p.last_offset ELSE greatest(k.committed + 1, p.log_start) END,
+                                    CASE WHEN NOT p_conflate[c.wish] THEN k.want WHEN p.last_replay > k.committed
+                                         THEN queen.nearest_job(p.id, p_group[c.wish], p.last_offset, p_backward => true) ELSE p.last_offset END,
                                     p_max_deliveries[c.pos]) END AS expired) e
                  LIMIT 1) k ON true
     ), with_first_segment AS (
@@ -154,7 +163,7 @@ BEGIN
     ), with_earlier_counts AS (
         SELECT g.*,
                coalesce(sum(CASE WHEN NOT g.open THEN NULL WHEN g.conflate THEN 1
-                                 ELSE CASE WHEN g.delay IS NULL THEN g.last_offset ELSE g.head_end END - g.start + 1 END)
+                                 ELSE least(g.reach, CASE WHEN g.delay IS NOT NULL THEN g.head_end END) - g.start + 1 END)
                    OVER earlier, 0) AS sure_before,
                count(*) FILTER (WHERE g.open) OVER earlier AS open_before,
                count(*) FILTER (WHERE g.open AND g.isolated) OVER earlier AS isolated_before
@@ -163,10 +172,12 @@ BEGIN
     ), with_visible_end AS (
         -- How far a chosen candidate reaches. With a delay only the segments say; they are read up to the budget.
         SELECT r.*, CASE WHEN r.isolated AND NOT r.conflate THEN r.start
-                         WHEN r.delay IS NULL THEN r.last_offset
-                         WHEN NOT r.conflate THEN d.ripe_end
-                         WHEN r.open AND r.sure_before < r.budget
-                             THEN queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond') END AS tail
+                         WHEN r.delay IS NULL THEN r.reach
+                         WHEN NOT r.conflate THEN CASE WHEN d.ripe_end > r.reach THEN r.reach ELSE d.ripe_end END
+                         WHEN NOT r.open OR r.sure_before >= r.budget THEN NULL
+                         WHEN r.last_replay >= r.start THEN queen.nearest_job(
+                             r.id, r.grp, queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond'), p_backward => true)
+                         ELSE queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond') END AS tail
           FROM with_earlier_counts r
           LEFT JOIN LATERAL (
                 SELECT max(g.end_offset) AS ripe_end FROM queen.log_segments g
@@ -216,7 +227,7 @@ BEGIN
         -- What is too heavy ends with the last message that fits; the very first message of a pop always does.
         SELECT r.pos, r.wish, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
                r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto, r.may_overflow,
-               r.version, r.history, r.expired, r.exhausted_at, r.queue_id, r.held_until,
+               r.version, r.history, r.expired, r.exhausted_at, r.queue_id, r.held_until, r.passed,
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
                r.chosen AND NOT r.seed_first
                    AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
@@ -247,7 +258,7 @@ BEGIN
                        count(*) FILTER (WHERE t.wanted) OVER (PARTITION BY t.wish) AS partitions
                   FROM within_bytes t) t
     ), locked AS MATERIALIZED (
-        SELECT c.pos, c.wish, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.hollow, c.last_offset, c.start,
+        SELECT c.pos, c.wish, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.hollow, c.last_offset, c.start, c.passed,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first, c.first_base,
                c.through, c.history, c.partitions, c.queue_id, c.expired, coalesce(c.lease_expires_at, v_now) AS due,
                k.batch_retry_count AS failures, k.retry_offset,
@@ -264,10 +275,10 @@ BEGIN
          WHERE CASE WHEN queen.is_suspect(l.expired) AND NOT l.exhausted AND NOT l.hollow
                     THEN queen.admit_suspect(l.queue_id, l.id, l.grp, l.expired, l.due, p_worker[l.wish]) END IS NULL
     ), leased AS (
-        -- A hollow partition, emptied by retention, is sealed: its cursor goes to the end, else it would look pending
-        -- for ever.
+        -- A hollow partition, emptied by retention or left with other groups' replays, is sealed: its cursor goes to the end, else
+        -- it would look pending for ever.
         UPDATE queen.log_consumers k
-           SET committed = CASE WHEN l.hollow THEN l.last_offset WHEN l.auto THEN l.through ELSE k.committed END,
+           SET committed = CASE WHEN l.hollow THEN l.last_offset WHEN l.auto THEN l.through ELSE coalesce(l.passed, k.committed) END,
                batch_end = CASE WHEN l.hollow OR l.auto THEN NULL ELSE l.through END,
                worker_id = CASE WHEN l.hollow OR l.auto THEN NULL ELSE p_worker[l.wish] END,
                lease_expires_at = CASE WHEN l.hollow OR l.auto THEN NULL
@@ -283,7 +294,7 @@ BEGIN
                last_expiry = coalesce(nullif(k.lease_expires_at, '-infinity'), k.last_expiry),
                lease_alone = NOT l.hollow AND l.partitions = 1 AND l.first = l.through,
                total_consumed = k.total_consumed
-                              + CASE WHEN NOT l.hollow AND l.auto THEN l.through - k.committed ELSE 0 END
+                              + CASE WHEN NOT l.hollow AND l.auto THEN l.through - coalesce(l.passed, k.committed) ELSE 0 END
           FROM admitted l
          WHERE k.partition_id = l.id AND k.consumer_group = l.grp
         RETURNING l.*, 1 + coalesce(queen.count_deliveries(l.history, l.first, false), 0)::integer AS attempt, k.lease_expires_at

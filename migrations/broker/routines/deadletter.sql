@@ -1,6 +1,7 @@
 -- queen.move_letters puts dead letters back into the log at the end of one partition and deletes them, in one
 -- transaction: whatever happens, a message is either dead or in the log. p_blob holds the letters as one segment, in the
--- order of p_ids; allocation, deduplication, segment, sidecar and ledger are push_bundle's.
+-- order of p_ids; allocation, deduplication, segment, sidecar and ledger are push_bundle's. A copy in its original's
+-- partition is only for the group that gave it up: replay_targets.sql.
 --
 -- Outcomes, in the first column:
 --   0 moved: at_offset is the first offset, last_offset the partition's, created_at the stamp
@@ -10,6 +11,7 @@
 --   3 missing: the partition does not exist or is not the tenant's. Nothing was done
 --   4 lost: the redrive ended or is held by another. Nothing was done
 --   5 plaintext: the destination's queue is encrypted and the segment is not. Nothing was done
+--   6 no reader: a copy would be for a group that no longer reads the partition. Nothing was done
 --
 -- p_redrive NULL is a replay by hand. Else the redrive's counters and its lease move in the same transaction, so they
 -- are exact after any crash. p_verified, p_window and p_sealed are as for
@@ -60,6 +62,12 @@ BEGIN
         RETURN;
     END IF;
 
+    IF EXISTS (SELECT d.consumer_group FROM queen.log_dlq d WHERE d.id = ANY (p_ids) AND (d.partition_id = p_partition) IS TRUE
+               EXCEPT SELECT g.consumer_group FROM queen.partition_readers(p_partition) g) THEN
+        RETURN QUERY SELECT 6, NULL::integer, NULL::bigint, NULL::bigint, NULL::timestamptz;
+        RETURN;
+    END IF;
+
     FOR r IN
         SELECT b.status, b.frame, b.at_offset, b.last_offset, b.created_at
         FROM queen.push_bundle(true, ARRAY[p_partition], ARRAY[v_count], ARRAY[p_raw_bytes], ARRAY[p_verified],
@@ -70,6 +78,7 @@ BEGIN
                 v_gone := p_ids;
                 v_copies := ARRAY(SELECT generate_series(r.at_offset, r.at_offset + v_count - 1));
                 v_moved := v_count;
+                PERFORM queen.target_replays(p_tenant, p_ids, p_partition, r.at_offset);
             WHEN 1 THEN
                 v_gone := v_gone || p_ids[r.frame + 1];
                 v_copies := v_copies || r.at_offset;
@@ -126,7 +135,7 @@ BEGIN
         RETURN;
     END IF;
     committed := k.committed;
-    head := greatest(k.committed + 1, p.log_start);
+    head := queen.nearest_job(p.id, p_group, greatest(k.committed + 1, p.log_start));
     v_failures := CASE WHEN k.retry_offset <> p_offset THEN 0 ELSE k.batch_retry_count END;
     IF k.handed_to IS NOT NULL THEN
         SELECT * INTO outcome, head, until, v_failures FROM queen.take_out_of_spans(k, p.log_start, p_offset);

@@ -9,8 +9,28 @@ BEGIN
        AND EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p_partition AND k.cancels > 0 AND queen.is_cancelled(k, p_offset));
 END $$;
 
--- active_holders returns the newest job with each of p_hashes, if some reader has yet to start or to finish it. frame counts from 0.
--- It reads no hash from before the oldest such job, so its cost follows the backlog and not the window. No lock.
+-- hold_ids records jobs that were pushed with an `until`, so that they hold their ids beyond the window. About once in 64 offsets, it
+-- deletes the records of jobs that every reader has finished. The caller has locked the partition.
+CREATE OR REPLACE FUNCTION queen.hold_ids(p_tenant uuid, p_partition bigint, p_offsets bigint[], p_hashes bytea[]) RETURNS void
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    v_uid      uuid := (SELECT p.uid FROM queen.partition_row(p_partition) p);
+    v_finished bigint;
+BEGIN
+    IF p_offsets[1] / 64 > (SELECT h.offset_ / 64 FROM queen.held_ids h
+                             WHERE h.tenant_id = p_tenant AND h.partition_uid = v_uid ORDER BY h.offset_ DESC LIMIT 1)
+       OR p_offsets[1] / 64 < p_offsets[cardinality(p_offsets)] / 64 THEN
+        v_finished := queen.completed_upto(p_partition);
+        DELETE FROM queen.held_ids h WHERE h.ctid = ANY (ARRAY(
+            SELECT x.ctid FROM queen.held_ids x WHERE x.tenant_id = p_tenant AND x.partition_uid = v_uid AND x.offset_ <= v_finished
+             ORDER BY x.offset_ DESC LIMIT 1000 + cardinality(p_offsets) FOR UPDATE SKIP LOCKED));
+    END IF;
+    INSERT INTO queen.held_ids SELECT p_tenant, v_uid, p_partition, j.* FROM unnest(p_offsets, p_hashes) j;
+END $$;
+
+-- active_holders returns the newest job with each of p_hashes, if no reader has started it or some reader has yet to finish it. frame
+-- counts from 0. It finds the job in held_ids, or among the window's hashes. It reads no hash from before the oldest job that could hold
+-- an id, so its cost follows the backlog and not the window. No lock.
 -- queen.push_probe explains the plan. Splitting a row into its hashes costs as much as searching it for about 20 of them, so a short
 -- list searches first.
 CREATE OR REPLACE FUNCTION queen.active_holders(p_partition bigint, p_until text, p_hashes bytea, p_verified bigint, p_window bigint)
@@ -24,19 +44,26 @@ DECLARE
     v_count   integer := octet_length(p_hashes) / 16;
     v_cursors queen.log_consumers[];
     v_lows    bigint[];
-    v_from    bigint;
+    v_held    bigint[]; -- by frame: the newest offset in held_ids, or NULL
+    v_from    bigint;   -- where the search of the window starts; NULL: there is none
     v_since   timestamptz;
     v_like    bytea[]; -- a pattern for each hash, with every byte escaped
 BEGIN
     SELECT * INTO p FROM queen.partition_row(p_partition);
     v_from := greatest(p_verified + 1, p.log_start, p.txns_start);
-    IF (v_from <= p.last_offset) IS NOT TRUE THEN
+    v_held := ARRAY(
+        SELECT (SELECT h.offset_ FROM queen.held_ids h
+                 WHERE h.partition_id = p_partition AND h.hash = substring(p_hashes FROM i FOR 16) ORDER BY h.offset_ DESC LIMIT 1)
+          FROM generate_series(1, 16 * v_count, 16) i);
+    IF (v_from <= p.last_offset) IS NOT TRUE AND num_nonnulls(VARIADIC v_held) = 0 THEN
         RETURN;
     END IF;
-    SELECT array_agg(g.k), array_agg(g.low), min((
-               SELECT min(r.first_offset) FROM queen.job_ranges(g.k, greatest(g.low, v_from), p.last_offset, v_state, 1) r WHERE r.state <> 'cancelled'))
-      INTO v_cursors, v_lows, v_from FROM queen.reader_cursors(p_partition) g;
-    IF v_from IS NULL THEN
+    SELECT array_agg(g.k), array_agg(g.low),
+           CASE WHEN p_until <> 'started' THEN min(r.first) WHEN count(r.first) = count(*) THEN max(r.first) END
+      INTO v_cursors, v_lows, v_from FROM queen.reader_cursors(p_partition) g CROSS JOIN LATERAL (
+           SELECT min(r.first_offset) AS first FROM queen.job_ranges(g.k, greatest(g.low, v_from), p.last_offset, v_state, 1) r
+            WHERE r.state <> 'cancelled') r;
+    IF v_from IS NULL AND num_nonnulls(VARIADIC v_held) = 0 THEN
         RETURN;
     END IF;
     v_since := greatest(clock_timestamp(), p.last_created_at) - p_window * interval '1 microsecond';
@@ -52,7 +79,8 @@ BEGIN
         SELECT DISTINCT ON (o.frame) o.frame, n.at_offset, n.created_at
           FROM (SELECT r.base_offset + k.frame AS at_offset, r.created_at, substring(r.hashes FROM 16 * k.frame + 1 FOR 16) AS hash
                   FROM (SELECT t.base_offset, t.end_offset, t.created_at, t.hashes || ''::bytea AS hashes FROM queen.log_txns t
-                         WHERE t.partition_id = p_partition AND t.created_at >= v_since AND (v_count > 1 OR position(p_hashes IN t.hashes) > 0)
+                         WHERE v_from IS NOT NULL AND t.partition_id = p_partition AND t.created_at >= v_since
+                           AND (v_count > 1 OR position(p_hashes IN t.hashes) > 0)
                            AND (v_like IS NULL OR (t.hashes || ''::bytea) LIKE ANY (v_like))
                            AND t.base_offset >= coalesce((
                                SELECT c.base_offset FROM queen.log_txns c
@@ -60,11 +88,19 @@ BEGIN
                          ORDER BY t.base_offset DESC LIMIT CASE WHEN v_count = 1 THEN 1 END) r
                  CROSS JOIN LATERAL generate_series(0, (r.end_offset - r.base_offset)::integer) AS k (frame) OFFSET 0) n
           JOIN offered o ON o.hash = n.hash
-         ORDER BY o.frame, n.at_offset DESC)
-    SELECT n.* FROM newest n
-     WHERE n.at_offset >= v_from AND EXISTS (
-           SELECT FROM generate_subscripts(v_lows, 1) i, queen.job_ranges(v_cursors[i], greatest(v_lows[i], n.at_offset), n.at_offset, v_state) r
-            WHERE r.state <> 'cancelled');
+         ORDER BY o.frame, n.at_offset DESC
+    ), found AS MATERIALIZED (
+        SELECT f.frame, max(f.at_offset) AS at_offset FROM (
+            SELECT n.frame, n.at_offset FROM newest n WHERE n.at_offset >= v_from
+             UNION ALL
+            SELECT h.n::integer - 1, h.at_offset FROM unnest(v_held) WITH ORDINALITY AS h (at_offset, n) WHERE h.at_offset >= p.log_start) f
+         GROUP BY f.frame)
+    SELECT f.frame, f.at_offset, (SELECT s.at FROM queen.pushed_at(p, f.at_offset) s) FROM found f
+     WHERE (SELECT CASE WHEN p_until = 'started' THEN bool_and(g.holds) ELSE bool_or(g.holds) END FROM (
+            SELECT EXISTS (SELECT FROM queen.job_ranges(v_cursors[i], greatest(v_lows[i], f.at_offset), f.at_offset, v_state) r
+                            WHERE r.state <> 'cancelled') AS holds
+              FROM generate_subscripts(v_lows, 1) i OFFSET 0) g)
+     ORDER BY f.frame;
 END $$;
 
 -- log_holders returns the pushes, by ordinal, whose id is held by a job in the log. It leaves out those whose hash is NULL. No lock.
@@ -106,13 +142,17 @@ END $$;
 
 -- id_holders is log_holders for pushes without a delay, under the locks of lock_job_ids, in order. Those with an `until` are also
 -- duplicates of the delayed push in p_keys, which has the offset -1 and a message_id.
+--
+-- The caller then stores all other pushes in order, or rolls back. Their offsets are thus known here, and hold_ids records them.
 CREATE OR REPLACE FUNCTION queen.id_holders(p_tenant uuid, p_timers boolean, p_partitions bigint[], p_queues text[], p_keys text[],
     p_hashes bytea[], p_until text[], p_verified bigint[], p_windows bigint[])
 RETURNS TABLE (ordinal bigint, at_offset bigint, created_at timestamptz, cancelled boolean, message_id uuid)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    v_duplicates bigint[];
 BEGIN
     PERFORM queen.lock_job_ids(p_tenant, p_timers, p_partitions);
-    RETURN QUERY
+    FOR ordinal, at_offset, created_at, cancelled, message_id IN
     SELECT DISTINCT ON (1) * FROM (
         SELECT o.n, -1::bigint, t.created_at, false, t.message_id
           FROM unnest(p_queues, p_keys, p_until) WITH ORDINALITY AS o (queue, key, until, n)
@@ -122,46 +162,40 @@ BEGIN
          WHERE o.until <> ''
          UNION ALL
         SELECT h.*, NULL FROM queen.log_holders(p_partitions, p_hashes, p_until, p_verified, p_windows) h) h
-     ORDER BY 1, 2;
+     ORDER BY 1, 2
+    LOOP
+        v_duplicates := v_duplicates || ordinal;
+        RETURN NEXT;
+    END LOOP;
+    PERFORM queen.hold_ids(p_tenant, j.id, array_agg(p.last_offset + j.place ORDER BY j.place), array_agg(j.hash ORDER BY j.place))
+       FROM (SELECT o.id, o.hash, o.until, row_number() OVER (PARTITION BY o.id ORDER BY o.n) AS place
+               FROM unnest(p_partitions, p_hashes, p_until) WITH ORDINALITY AS o (id, hash, until, n)
+              WHERE o.n NOT IN (SELECT unnest(v_duplicates))) j
+      CROSS JOIN LATERAL queen.partition_row(j.id) p
+      WHERE j.until <> '' GROUP BY j.id;
 END $$;
 
--- id_warnings finds out whether dedupUntil has held an id for too long or too briefly. It takes the arguments of log_holders, and the
--- ordinals and offsets of the duplicates. Each result is a consumer group, or NULL:
---   lagging  holds the id of a duplicate that another group has freed. Only the 100 oldest holders in a partition are checked.
---   overdue  has a job that would hold its id but for the window, in a partition where a push was no duplicate. '' if there is no group.
+-- id_warnings returns in `lagging` a consumer group that holds the id of a duplicate with 'finished', although another group has finished
+-- that job, or NULL. It takes the arguments of log_holders, and the ordinals and offsets of the duplicates. Only the 100 oldest holders
+-- in a partition are checked. `overdue` is always NULL; only brokers of 0.10.0 read it.
 -- No lock. It is volatile so that it sees what the caller's statement has waited for.
 CREATE OR REPLACE FUNCTION queen.id_warnings(p_partitions bigint[], p_hashes bytea[], p_until text[], p_windows bigint[],
     p_ordinals bigint[], p_offsets bigint[], OUT lagging text, OUT overdue text)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
     w record;
-    p queen.log_partitions;
 BEGIN
     FOR w IN
-        SELECT o.id, CASE WHEN o.until = 'started' THEN 'waiting' END AS state, bool_or(d.n IS NULL) AS stored,
-               array_agg(d.at_offset ORDER BY d.at_offset) FILTER (WHERE d.at_offset >= 0) AS held,
-               clock_timestamp() - max(o.span) * interval '1 microsecond' AS since
-          FROM unnest(p_partitions, p_hashes, p_until, p_windows) WITH ORDINALITY AS o (id, hash, until, span, n)
-          LEFT JOIN unnest(p_ordinals, p_offsets) AS d (n, at_offset) ON d.n = o.n
-         WHERE o.hash IS NOT NULL AND o.until <> '' AND o.span > 0 GROUP BY o.id, o.until
+        SELECT p_partitions[d.n] AS id, array_agg(d.at_offset ORDER BY d.at_offset) AS held
+          FROM unnest(p_ordinals, p_offsets) AS d (n, at_offset) WHERE p_until[d.n] = 'finished' AND d.at_offset >= 0 GROUP BY 1
     LOOP
-        IF lagging IS NULL AND w.held IS NOT NULL THEN
-            WITH readers AS MATERIALIZED (SELECT * FROM queen.reader_cursors(w.id))
-            SELECT min(h.consumer_group) FILTER (WHERE h.holds) INTO lagging FROM (
-                SELECT n, g.consumer_group, EXISTS (
-                           SELECT FROM queen.job_ranges(g.k, greatest(g.low, n), n, w.state) r WHERE r.state <> 'cancelled') AS holds
-                  FROM readers g, unnest(w.held[:100]) n WHERE (SELECT count(*) FROM readers) > 1 OFFSET 0) h
-             GROUP BY h.n HAVING NOT bool_and(h.holds) ORDER BY 1 LIMIT 1;
-        END IF;
-        CONTINUE WHEN overdue IS NOT NULL OR NOT w.stored;
-        SELECT * INTO p FROM queen.partition_row(w.id);
-        IF p.oldest_live_at < w.since THEN
-            SELECT min(coalesce(g.consumer_group, '')) INTO overdue
-              FROM queen.reader_cursors(w.id) g, queen.job_ranges(g.k, greatest(g.low, p.log_start), p.last_offset, w.state, 1) r
-             WHERE r.state <> 'cancelled' AND w.since > (
-                   SELECT s.created_at FROM queen.log_segments s
-                    WHERE s.partition_id = w.id AND s.base_offset <= r.first_offset ORDER BY s.base_offset DESC LIMIT 1);
-        END IF;
+        WITH readers AS MATERIALIZED (SELECT * FROM queen.reader_cursors(w.id))
+        SELECT min(h.consumer_group) FILTER (WHERE h.holds) INTO lagging FROM (
+            SELECT n, g.consumer_group, EXISTS (
+                       SELECT FROM queen.job_ranges(g.k, greatest(g.low, n), n) r WHERE r.state <> 'cancelled') AS holds
+              FROM readers g, unnest(w.held[:100]) n WHERE (SELECT count(*) FROM readers) > 1 OFFSET 0) h
+         GROUP BY h.n HAVING NOT bool_and(h.holds) ORDER BY 1 LIMIT 1;
+        EXIT WHEN lagging IS NOT NULL;
     END LOOP;
 END $$;
 

@@ -51,7 +51,7 @@ BEGIN
                     c.low := greatest(c.low, a_offset + 1);
                 END IF;
             END IF;
-            v_offsets := queen.job_offsets(c.cur, p_state,
+            v_offsets := queen.job_offsets(coalesce(c.cur, queen.empty_cursor(c.id, c.grp)), p_state,
                 greatest(c.low, CASE WHEN p_from IS NOT NULL THEN queen.offset_before(c.id, p_from) + 1 END),
                 CASE WHEN p_before IS NULL THEN c.last_offset ELSE queen.offset_before(c.id, p_before) END, p_limit);
             RETURN QUERY SELECT c.id, c.grp, unnest(v_offsets);

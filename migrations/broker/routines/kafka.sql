@@ -354,6 +354,7 @@ BEGIN
      WHERE p.id = v.id;
     PERFORM queen.end_removed_waits(ARRAY[v.id]);
     PERFORM queen.forget_removed_cancels(ARRAY[v.id]);
+    PERFORM queen.forget_removed_jobs(ARRAY[v.id]);
     INSERT INTO queen.log_trims (partition_id, segments_from, segments_below, txns_from, txns_below, log_rows)
     SELECT v.id, coalesce(v_ends[i - 1], v.first), v_ends[i], 0, 0, v_rows[i] FROM generate_subscripts(v_ends, 1) AS i;
     INSERT INTO queen.retained_ledger (tenant_id, bytes) VALUES (p_tenant, -v_bytes);

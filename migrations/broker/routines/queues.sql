@@ -33,6 +33,8 @@ BEGIN
     PERFORM queen.forget_unregistered_groups(p_tenant, NULL);
     DELETE FROM queen.log_dlq d WHERE d.partition_id = ANY (v_ids);
     DELETE FROM queen.replays r WHERE r.partition_id = ANY (v_ids);
+    DELETE FROM queen.replay_targets t WHERE t.partition_id = ANY (v_ids);
+    DELETE FROM queen.held_ids h WHERE h.partition_id = ANY (v_ids);
     WITH gone AS (
         DELETE FROM queen.stream_state s
         WHERE s.partition_uid = ANY (ARRAY(SELECT p.uid FROM queen.log_partitions p WHERE p.id = ANY (v_ids))) RETURNING s.bytes

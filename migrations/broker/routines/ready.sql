@@ -14,7 +14,7 @@ $$;
 
 -- claim_ready leases the next messages of many (partition, group) pairs, for pops whose queue defers nothing.
 -- A pair is taken if its cursor is free and not paused, messages wait behind it, none was delivered before and retention has
--- removed none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
+-- removed none of them, none is a replay, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
 -- p_queue and p_queue_uid are as in queen.claim_bundle. A pair may appear only once in a call.
 -- The blob is NULL for the segment that begins at p_cached[i], which the caller has already.
 --
@@ -49,7 +49,7 @@ BEGIN
         SELECT c.pos, c.id, coalesce(p_pop[c.pos], c.pos) AS pop, p.uid, p.name, p.last_offset, l.ctid, l.committed
           FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
          CROSS JOIN LATERAL (
-                SELECT p.queue_id, p.uid, p.name, p.last_offset, p.log_start FROM queen.log_partitions p
+                SELECT p.queue_id, p.uid, p.name, p.last_offset, p.log_start, p.last_replay FROM queen.log_partitions p
                  WHERE p.id BETWEEN c.id AND c.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
                    AND (p_queue_uid[c.pos] IS NULL OR p_queue_uid[c.pos] = coalesce(p.queue_uid, queen.queue_uid(p.queue_id)))
                  ORDER BY p.id DESC LIMIT 1) p
@@ -57,6 +57,7 @@ BEGIN
                 SELECT l.ctid, l.committed FROM queen.log_consumers l
                  WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
                    AND p.last_offset > l.committed AND p.log_start <= l.committed + 1 AND l.handed_to IS NULL
+                   AND (p.last_replay > l.committed) IS NOT TRUE
                    AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
                    AND NOT EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.pos] OFFSET 0)
                    AND (greatest(l.delivered_to, l.earlier_deliveries[1]) > l.committed OR l.retry_at > v_now) IS NOT TRUE

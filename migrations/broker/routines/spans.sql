@@ -40,7 +40,7 @@ BEGIN
            next_retry = CASE WHEN k.unfinished > 0 THEN k.next_retry END,
            total_consumed = k.total_consumed, lease_acquired_at = k.lease_acquired_at,
            last_expiry = k.last_expiry, busy_since = k.busy_since, cancels = k.cancels, next_cancelled = k.next_cancelled,
-           recent_deliveries = k.recent_deliveries, retry_at = CASE WHEN k.retry_at > now() THEN k.retry_at END,
+           retried_last = k.retried_last, recent_deliveries = k.recent_deliveries, retry_at = CASE WHEN k.retry_at > now() THEN k.retry_at END,
            batch_end = NULL, worker_id = NULL, lease_expires_at = NULL, lease_conflated = false, batch_retry_count = 0,
            attempt_offset = NULL, last_error = NULL, delivered_to = NULL, earlier_deliveries = NULL
      WHERE c.ctid = (SELECT l.ctid FROM queen.log_consumers l
@@ -189,7 +189,7 @@ DECLARE
     s     queen.log_spans;
     v_now timestamptz := clock_timestamp();
 BEGIN
-    head := greatest(k.handed_to + 1, p_log_start);
+    head := queen.nearest_job(k.partition_id, k.consumer_group, greatest(k.handed_to + 1, p_log_start));
     failures := 0;
     s := queen.span_at(k, p_offset);
     outcome := CASE WHEN queen.is_cancelled(k, p_offset) THEN 3

@@ -1,8 +1,19 @@
 -- The state of a job: docs/design/delivery.md#the-states-of-a-job. job_ranges decodes it from a group's cursor, spans and cancels,
 -- and job_counts in states_counts.sql counts the same states. Nothing here takes a lock.
 --
--- Throughout, k is a cursor, or NULL for a group that has none yet, and p is its partition. The planner inlines the routines in
--- LANGUAGE sql, unless they get a SET clause or a subquery as an argument.
+-- Throughout, k is a cursor, and p is its partition. A group that has none yet has NULL or an empty_cursor. The planner inlines the
+-- routines in LANGUAGE sql, unless they get a SET clause or a subquery as an argument.
+
+-- empty_cursor returns a cursor that has only its key, by which job_ranges finds the replays that the group will skip.
+CREATE OR REPLACE FUNCTION queen.empty_cursor(p_partition bigint, p_group text) RETURNS queen.log_consumers
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    k queen.log_consumers;
+BEGIN
+    k.partition_id := p_partition;
+    k.consumer_group := p_group;
+    RETURN k;
+END $$;
 
 -- last_delivered returns the offset after which the cursor has delivered nothing.
 CREATE OR REPLACE FUNCTION queen.last_delivered(k queen.log_consumers) RETURNS bigint
@@ -87,14 +98,15 @@ BEGIN
     END IF;
 
     IF v_new <= p_high AND (p_state IS NULL OR p_state = 'waiting') THEN
-        -- Undelivered jobs wait. Each range stops before a cancelled job, or at p_high.
+        -- Undelivered jobs wait. Each range stops before a cancelled job or another group's replay, or at p_high.
         RETURN QUERY
         SELECT w.first, w.stop - 1, 'waiting', 0::bigint, 0, NULL, NULL::timestamptz, NULL::timestamptz, false FROM (
-            SELECT lag(c.stop + 1, 1, v_new) OVER (ORDER BY c.stop) AS first, c.stop FROM (
-                SELECT c.offset_ FROM queen.cancelled_jobs c
+            SELECT lag(c.resume, 1, v_new) OVER (ORDER BY c.stop) AS first, c.stop FROM (
+                SELECT c.offset_, c.offset_ + 1 FROM queen.cancelled_jobs c
                  WHERE k.next_cancelled <= p_high AND c.partition_id = k.partition_id AND c.consumer_group = k.consumer_group
                    AND c.offset_ BETWEEN v_new AND p_high
-                UNION ALL SELECT p_high + 1) c (stop)) w
+                UNION ALL SELECT r.first_offset, r.last_offset + 1 FROM queen.skipped_ranges(k.partition_id, k.consumer_group, v_new, p_high) r
+                UNION ALL SELECT p_high + 1, NULL) c (stop, resume)) w
          WHERE w.first < w.stop ORDER BY w.stop LIMIT p_limit;
     END IF;
 END $$;
@@ -109,7 +121,8 @@ RETURNS TABLE (attempts bigint, failures integer, last_error text, retry_at time
 LANGUAGE sql STABLE AS $$
     SELECT coalesce(r.attempts, 0), coalesce(r.failures, 0), r.last_error,
            CASE WHEN k.handed_to IS NULL AND k.retry_at > now() THEN k.retry_at ELSE r.retry_at END,
-           r.leased_until, r.state IS NOT NULL AND p_offset <= greatest(coalesce(k.handed_to, k.committed) + 1, p_log_start), r.suspect IS TRUE
+           r.leased_until, r.state IS NOT NULL AND p_offset <= queen.nearest_job(
+               k.partition_id, k.consumer_group, greatest(coalesce(k.handed_to, k.committed) + 1, p_log_start)), r.suspect IS TRUE
       FROM (SELECT) one LEFT JOIN queen.job_ranges(k, p_offset, p_offset) r ON true
 $$;
 
@@ -118,7 +131,8 @@ $$;
 CREATE OR REPLACE FUNCTION queen.reader_cursors(p_partition bigint)
 RETURNS TABLE (consumer_group text, committed bigint, k queen.log_consumers, low bigint)
 LANGUAGE sql STABLE AS $$
-    SELECT r.*, c.k, CASE WHEN c.committed IS NULL THEN coalesce(r.committed + 1, 0) ELSE 0 END FROM (SELECT) one
+    SELECT r.*, coalesce(c.k, queen.empty_cursor(p_partition, r.consumer_group)),
+           CASE WHEN c.committed IS NULL THEN coalesce(r.committed + 1, 0) ELSE 0 END FROM (SELECT) one
       LEFT JOIN (SELECT r.consumer_group, min(r.committed) AS committed FROM queen.partition_readers(p_partition) r GROUP BY 1) r ON true
       LEFT JOIN LATERAL (
         SELECT k, k.committed FROM queen.log_consumers k

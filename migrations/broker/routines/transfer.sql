@@ -23,6 +23,8 @@ LANGUAGE sql IMMUTABLE AS $$
         ('kv', 'keyed', '{namespace,key}', NULL),
         ('log_dlq', 'keyed', '{failed_at,id}', NULL),
         ('replays', 'keyed', '{seq}', NULL),
+        ('replay_targets', 'keyed', '{partition_uid,first_offset}', NULL),
+        ('held_ids', 'keyed', '{partition_uid,offset_}', NULL),
         ('stream_state', 'keyed', '{query_id,partition_uid,key}',
             't.tenant_id = $1 AND t.query_id = ANY (ARRAY(SELECT q.id FROM queen.stream_queries q WHERE q.tenant_id = $1))'),
         ('stream_queries', 'keyed', '{name}', NULL),

@@ -113,6 +113,16 @@ LANGUAGE sql IMMUTABLE AS $rules$
 
     ('replays', 'a text is too long', 'greatest(octet_length(t.consumer_group), octet_length(t.transaction_id)) <= 512 AND octet_length(t.error) <= 1024'),
     ('replays', 'there are too many', '(SELECT count(*) FROM queen.replays r WHERE r.tenant_id = $1) <= 2 * queen.max_replays()'),
+    ('replay_targets', 'the range overlaps another or is outside its partition', $$
+        EXISTS (SELECT FROM queen.log_partitions p
+                 WHERE p.id = t.partition_id AND p.uid = t.partition_uid AND t.first_offset >= 0
+                   AND t.last_offset <= p.last_replay AND p.last_replay <= p.last_offset OFFSET 0)
+        AND NOT EXISTS (SELECT FROM queen.replay_targets x
+                         WHERE x.partition_id = t.partition_id AND x.first_offset > t.first_offset AND x.first_offset <= t.last_offset OFFSET 0)$$),
+    ('replay_targets', 'the group''s name is too long', 'octet_length(t.consumer_group) <= 512'),
+    ('held_ids', 'the job is outside its partition', $$
+        EXISTS (SELECT FROM queen.log_partitions p
+                 WHERE p.id = t.partition_id AND p.uid = t.partition_uid AND t.offset_ BETWEEN 0 AND p.last_offset OFFSET 0)$$),
 
     ('redrives', 'rate is out of range', 't.rate <= 10000'),
     ('redrives', 'a count is negative', 'least(t.matched, t.moved, t.duplicate, t.failed, t.billed) >= 0'),

@@ -51,6 +51,16 @@ BEGIN
         SELECT x.ctid FROM queen.replays x WHERE x.tenant_id = p_tenant LIMIT p_limit FOR UPDATE SKIP LOCKED));
     GET DIAGNOSTICS removed = ROW_COUNT;
     IF removed > 0 THEN RETURN; END IF;
+    DELETE FROM queen.replay_targets t WHERE t.ctid = ANY (ARRAY(
+        SELECT x.ctid FROM queen.replay_targets x WHERE x.tenant_id = p_tenant LIMIT p_limit FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS removed = ROW_COUNT;
+    IF removed > 0 THEN RETURN; END IF;
+
+    what := 'job ids';
+    DELETE FROM queen.held_ids h WHERE h.ctid = ANY (ARRAY(
+        SELECT x.ctid FROM queen.held_ids x WHERE x.tenant_id = p_tenant LIMIT p_limit FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS removed = ROW_COUNT;
+    IF removed > 0 THEN RETURN; END IF;
 
     what := 'streams';
     removed := queen.delete_stream(p_tenant, (SELECT min(q.name) FROM queen.stream_queries q WHERE q.tenant_id = p_tenant), p_limit);

@@ -75,7 +75,7 @@ export class DeadLetters {
     } while (cursor);
   }
 
-  /** Moves a dead letter to the end of its partition, where every group receives it again. A second call gets 404. */
+  /** Moves a dead letter to the end of its partition, for the group that gave it up. A second call gets 404. */
   async replay(id: string, options: CallOptions = {}): Promise<void> {
     const signal = signalOf(options);
     await this.transport.send({ method: 'POST', path: `/dlq/${segment(id)}/replay`, repeatable: true, signal });

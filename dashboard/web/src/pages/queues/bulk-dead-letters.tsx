@@ -97,7 +97,10 @@ function ReplayAll({ filter }: { filter: JobFilter }) {
   }
   return (
     <Confirm title="Replay all" {...matches} harmless onSubmit={start}>
-      <p>Every consumer group of the queue receives their copies. You can stop the replay, but not undo it.</p>
+      <p>
+        Only the group that gave a job up receives its copy, unless you name another destination. You can stop the
+        replay, but not undo it.
+      </p>
       <div class="fields" onInput={recount}>
         {!filter.signature && <Input name="error" label="Error contains" placeholder="Anything" />}
         <AmountInput name="limit" label="At most" kind="count" min={1} placeholder="All" />

@@ -55,7 +55,10 @@ export function ReplayButton({ label = 'Replay', jobs }: { label?: string; jobs:
   return (
     <Opens label={label} needs="admin">
       <Confirm title="Replay" {...describe(jobs)} harmless onSubmit={replay}>
-        <p>A replay pushes a copy to the end of the partition. Every consumer group of the queue receives it.</p>
+        <p>
+          A replay pushes a copy to the end of the partition. Only the group that gave the job up receives it, unless
+          you name another destination.
+        </p>
         <DestinationFields />
       </Confirm>
     </Opens>
