@@ -64,6 +64,8 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		"x-a: &a\n  - *a":                                       "line 2: anchor a contains itself",
 		bomb:                                                    "expand to more than 16MiB",
 
+		"clusters:\n\t- slug: a": "line 2: found character that cannot start any token (indent with spaces",
+
 		"x-s: &s " + strings.Repeat("x", 200_000) + fmt.Sprintf(schedule, strings.Repeat("*s,", 5000)): "line 2: the aliases of the file expand to more than 16MiB",
 		"x-s: &s " + strings.Repeat("x", 1000) + fmt.Sprintf(schedule, strings.Repeat("*s,", 17)):      "line 2: schedule s: payload: is larger than 16KiB",
 	} {

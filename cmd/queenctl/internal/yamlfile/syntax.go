@@ -12,6 +12,7 @@ import (
 var (
 	errorPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
 	startOfJSON = regexp.MustCompile(`^\s*\{\s*"`)
+	tabIndent   = regexp.MustCompile(`^ *\t`)
 	// reservedStart matches a cron expression or a pattern that YAML would read as its own syntax.
 	reservedStart = regexp.MustCompile(`(: |- |[\[,]) *(@|\*(\W|$))`)
 	// indentationError matches the library's messages for a line that fits into no enclosing block.
@@ -32,6 +33,9 @@ func explain(err error, text []byte) error {
 	err = fmt.Errorf("yaml: line %d: %s", i+1, errorPrefix.ReplaceAllString(err.Error(), ""))
 	if reservedStart.Match(lines[i]) {
 		return fmt.Errorf("%w (put a value that begins with * or @ in quotes)", err)
+	}
+	if tabIndent.Match(lines[i]) {
+		return fmt.Errorf("%w (indent with spaces instead of tabs)", err)
 	}
 	if indentationError.MatchString(err.Error()) {
 		return fmt.Errorf("%w (check the indentation, and put a value that contains ': ' in quotes)", err)
