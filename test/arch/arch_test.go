@@ -155,7 +155,7 @@ var mayImport = map[string][]string{
 	"internal/epoch":     {},
 	"internal/kafkawire": {"wire", "internal/epoch"},
 	"proxy/internal/kafka": {
-		"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "quota", "wire",
+		"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "plans", "quota", "wire",
 		"internal/kafkawire", "internal/netconn", "internal/fair",
 	},
 	"broker/internal/kafka": {

@@ -125,7 +125,8 @@ func kafkaRates(k *kafkaCluster) {
 		k.Error("a batch that is charged afterwards has no throttle time")
 	}
 	got, throttle = k.produceRaw("t", time.Second, rawBatch(-1, -1, 1, "1"))
-	if k.wantCode("a new connection beyond the overdraft", got[0].ErrorCode, kerr.NotEnoughReplicas); throttle == 0 || !strings.Contains(*got[0].ErrorMessage, "rate_limited") {
+	k.wantCode("a new connection beyond the overdraft", got[0].ErrorCode, kerr.NotEnoughReplicas)
+	if throttle == 0 || !strings.Contains(*got[0].ErrorMessage, "rate_limited") {
 		k.Errorf("throttle time %d, message %q", throttle, *got[0].ErrorMessage)
 	}
 }
