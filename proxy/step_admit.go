@@ -128,7 +128,7 @@ func recountMayHelp(e *wire.Error) bool {
 
 // remeasureMayHelp reports whether e is a refusal by a storage quota that is above zero.
 func remeasureMayHelp(e *wire.Error) bool {
-	return e != nil && e.Code == wire.StorageQuotaExceeded && e.Limit.Limit > 0
+	return refusedBy(e, plans.LimitStorage) && e.Limit.Limit > 0
 }
 
 // delay holds a request until it is admitted, refused or interrupted. Like a parked poll, it is interrupted when its client

@@ -15,7 +15,7 @@ import (
 // account holds one cluster's balances: what it has used and may still use. Its ledger's mutex guards it.
 type account struct {
 	limits   *plans.Limits // the plan in force; a new plan has a new address
-	gateways int64         // that split the plan in degraded mode; otherwise 1
+	gateways int64         // that split the plan; 1 while Redis decides
 	modes    [limitCount]plans.Mode
 	active   [limitCount]bool // set and not off
 

@@ -122,7 +122,8 @@ func (o *usageTest) offer(g *Limiter, n int, size int64) bool {
 	req := &Request{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(n) * size, LargestItem: size}
 	a, _, err := g.Admit(o.cluster, req, o.now)
 	if err != nil {
-		if err.Code != wire.QuotaExceeded && err.Code != wire.StorageQuotaExceeded {
+		shareUsed := len(o.limiters) > 1 && !g.fleet().decides() && err.Code == wire.RateLimited
+		if err.Code != wire.QuotaExceeded && err.Code != wire.StorageQuotaExceeded && !shareUsed {
 			o.t.Fatalf("refused with %v", err)
 		}
 		return false

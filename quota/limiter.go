@@ -68,6 +68,7 @@ func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
 		metrics: prometheus.NewRegistry(),
 	}
 	g.backend = localBackend{g}
+	g.peers.draining = make(chan struct{})
 	g.months = monthly.NewSaver(log, g.metrics, g.name, func() time.Time { return g.clock() })
 	for _, apply := range options {
 		apply(g)
@@ -192,5 +193,8 @@ func (g *Limiter) open(c *plans.Cluster, t int64) *ledger {
 	l := g.lock(c.ID)
 	l.cluster = c.Slug
 	l.acc.apply(&c.Limits, t)
+	if g.redis == nil { // otherwise syncMode decides
+		l.acc.split(1+g.peers.overlapping.Load(), t)
+	}
 	return l
 }

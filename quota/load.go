@@ -198,7 +198,9 @@ func (g *Limiter) missingUsage(l *ledger, limits *plans.Limits) (month, storage,
 	if g.months.Store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
 		m := &acc.month
 		m.Roll(g.clock(), limits.Zone)
-		outdated := status.degraded && g.clock().Unix() > m.LoadedAt // only the database has the other gateways' usage
+		// Without Redis, only the database has the other gateways' usage.
+		divided := status.degraded || g.redis == nil && m.LoadedAt < g.peers.activeUntil.Load()
+		outdated := divided && g.clock().Unix() > m.LoadedAt
 		month = !m.Known || status.monthLost || outdated
 		usable = month && m.Known
 	}

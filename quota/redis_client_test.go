@@ -184,7 +184,12 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 		o.Username, o.Password = "nobody", "wrong"
 		return o
 	}
-	multiplied := reports("plans are enforced more than once")
+	wantDivided := func(t *testing.T, limiters []*Limiter) {
+		for _, g := range limiters {
+			testkit.Eventually(t, time.Minute, "half of each plan", func() bool { return strings.Contains(g.Summary(), "enforces 1/2") })
+		}
+		wantOneBurst(t, limiters...)
+	}
 	for name, test := range map[string]func(*testing.T, *redistest.Server){
 		"a wrong password divides the plan": func(t *testing.T, s *redistest.Server) {
 			limiters := pair(t, wrongPassword(s.Options()), wrongPassword(s.Options()))
@@ -195,12 +200,12 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 			g := pair(t, s.Options(), wrongPassword(s.Options()))[0]
 			awaitStatus(t, func(FleetStatus) bool { return g.fleet().refillFraction() == 0.5 }, g)
 		},
-		"no Redis":          func(t *testing.T, _ *redistest.Server) { awaitStatus(t, multiplied, pair(t, nil, nil)...) },
-		"one without Redis": func(t *testing.T, s *redistest.Server) { awaitStatus(t, multiplied, pair(t, s.Options(), nil)...) },
+		"no Redis":          func(t *testing.T, _ *redistest.Server) { wantDivided(t, pair(t, nil, nil)) },
+		"one without Redis": func(t *testing.T, s *redistest.Server) { wantDivided(t, pair(t, s.Options(), nil)) },
 		"different Redis databases": func(t *testing.T, s *redistest.Server) {
 			other := s.Options()
 			other.DB = 1
-			awaitStatus(t, multiplied, pair(t, s.Options(), other)...)
+			wantDivided(t, pair(t, s.Options(), other))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -226,19 +231,23 @@ func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
 	}
 }
 
-func TestTheWarningOfMultipliedPlansEndsWithItsCause(t *testing.T) {
+func TestRedisDecidesAgainWhenAllGatewaysShareIt(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	store := meter.NewStore(pgtest.New(t, migrations.Gateway))
 	g, withoutRedis := newFleetWorld(t, redistest.Options(t), false).limiter(nil, WithPeers(store)), testLimiter(WithPeers(store))
-	multiplied := func() bool {
-		admit(t, g, clusterWith(requestRate(1, 2)), pop(), start)
+	divided := func() bool {
+		_, report, _ := g.Admit(clusterWith(requestRate(1, 2)), pop(), start)
+		reported := reports("shares no Redis")(g.FleetStatus())
+		if report.Degraded != reported {
+			t.Fatalf("degraded: %t, but the status is %+v", report.Degraded, g.FleetStatus())
+		}
 		g.countPeers(t.Context())
-		return reports("plans are enforced more than once")(g.FleetStatus())
+		return reported
 	}
-	awaitStatus(t, func(FleetStatus) bool { withoutRedis.countPeers(t.Context()); return multiplied() }, g)
+	awaitStatus(t, func(FleetStatus) bool { withoutRedis.countPeers(t.Context()); return divided() }, g)
 	if err := store.Retire(t.Context(), withoutRedis.name); err != nil {
 		t.Fatal(err)
 	}
-	awaitStatus(t, func(FleetStatus) bool { return !multiplied() }, g)
+	awaitStatus(t, func(FleetStatus) bool { return !divided() }, g)
 }

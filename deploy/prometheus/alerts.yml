@@ -158,14 +158,6 @@ groups:
           summary: 'A gateway cannot use Redis.'
           description: 'It enforces only its share of every plan, so tenants with uneven traffic are refused early.'
           runbook: docs/operations/runbook.md#queengateredisunavailable
-      - alert: QueengatePlansMultiplied
-        expr: 'max(queengate_quota_unshared_gateways) > 0'
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: 'Gateways do not share one Redis.'
-          description: 'Each group of gateways enforces whole plans, so tenants get a multiple of their rates.'
-          runbook: docs/operations/runbook.md#queengateplansmultiplied
       - alert: QueengateRedisEvicts
         expr: 'max(queengate_quota_redis_evicts) > 0'
         for: 10m

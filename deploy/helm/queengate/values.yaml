@@ -74,7 +74,7 @@ broker:
   podAnnotations: {}
 
 gateway:
-  # A number, or auto: 2 with Redis and 1 without, since each gateway would then admit a whole plan. 0 installs a further cell.
+  # A number, or auto: 2 with Redis and 1 without, since gateways would then divide each plan. 0 installs a further cell.
   replicas: auto
   # A volume for each gateway. It holds usage that is not yet in the control database, up to 1 GiB. Without volumes the gateways
   # are a Deployment, and a lost pod loses that usage.

@@ -15,8 +15,8 @@ const depositsKept = 1024
 // next one.
 const depositSlot = 10 * time.Millisecond
 
-// measurementLag is how much older another gateway's measurement may be than this one's: the usage interval and a second.
-const measurementLag = 6 * time.Second
+// MeasurementLag is how much older another gateway's measurement may be than this one's: the usage interval and a second.
+const MeasurementLag = 6 * time.Second
 
 func slotOf(t time.Time) int64 { return t.UnixNano() / int64(depositSlot) }
 
@@ -32,7 +32,7 @@ type Storage struct {
 	Computed time.Time // of the measure; zero: none yet
 	Recent   []Deposit // oldest first
 	since    int64     // sum of Recent after the measurement
-	before   int64     // and of the rest, which reaches measurementLag further back
+	before   int64     // and of the rest, which reaches MeasurementLag further back
 	Reserved int64     // admitted, not yet ended
 	Blocked  bool
 
@@ -68,7 +68,7 @@ func (s *Storage) Full(cap, parts int64) bool { return s.Blocked || s.Total(part
 // RecentMeasurement returns the last measurement and its age, unless there is none or the next one is overdue.
 func (s *Storage) RecentMeasurement(now time.Time) (bytes int64, age time.Duration, ok bool) {
 	age = now.Sub(s.Computed)
-	return s.measured, age, age >= 0 && age <= measurementLag
+	return s.measured, age, age >= 0 && age <= MeasurementLag
 }
 
 // Mirror hands the estimate to Redis at time t. Redis may be stale, so the local estimate is a lower bound until the
@@ -138,7 +138,7 @@ func (s *Storage) Measure(retained int64, computed time.Time) bool {
 		switch {
 		case d.until > slotOf(computed):
 			s.since += d.bytes
-		case d.until > slotOf(computed.Add(-measurementLag)):
+		case d.until > slotOf(computed.Add(-MeasurementLag)):
 			s.before += d.bytes
 		default:
 			continue

@@ -28,7 +28,7 @@ func TestDegradedGatewaysThatMeasureAtDifferentTimesStayWithinTheCap(t *testing.
 		measure(&gateways[0], 250*time.Millisecond)
 	}
 	first := gateways[0]
-	if first.Recent = append([]Deposit(nil), first.Recent...); !first.Measure(stored, now.Add(measurementLag)) || first.Full(capacity, 3) {
+	if first.Recent = append([]Deposit(nil), first.Recent...); !first.Measure(stored, now.Add(MeasurementLag)) || first.Full(capacity, 3) {
 		t.Error("the gateway gets no new share when the others have measured again")
 	}
 	fill(&gateways[1])

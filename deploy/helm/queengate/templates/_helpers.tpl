@@ -134,7 +134,7 @@ only gateways that serve.
 {{- if or .Values.secrets.redis.name .Values.gateway.env.QUEENGATE_REDIS_URL }}true{{ end -}}
 {{- end -}}
 
-{{- /* Without Redis every gateway admits a whole plan, so only one enforces it exactly. */ -}}
+{{- /* Without Redis gateways divide each plan, so only a single one gives every client all of it. */ -}}
 {{- define "queengate.gatewayReplicas" -}}
 {{- if not (kindIs "string" .Values.gateway.replicas) }}{{ int .Values.gateway.replicas }}
 {{- else if include "queengate.hasRedis" . }}2
