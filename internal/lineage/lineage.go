@@ -112,10 +112,15 @@ const (
 	Accepted Verdict = "accepted" // the cell serves this control database
 	Moved    Verdict = "moved"    // Accepted, and it has the last heartbeat of the database that running gateways used before
 	Waiting  Verdict = "waiting"  // it will, if the gateways of the one that it serves stay silent
-	Refused  Verdict = "refused"  // it serves another, whose gateways are running
+	Refused  Verdict = "refused"  // it serves another, and has refused this one while the other's gateways ran
 	Copy     Verdict = "copy"     // Refused, and this database is an older state of that one
 )
 
 // Refusal is the error text for a token that a broker has not accepted.
-const Refusal = "the cell serves another control database, of which this one may be a restored copy; " +
-	"to recover, stop the other's gateways and wait a minute; to test a backup, run `queengate rehearse`"
+const Refusal = refusalCause +
+	"to replace the other, stop its gateways and run `queengate reconcile --take-over`; to test a backup, run `queengate rehearse`"
+
+const refusalCause = "the cell serves another control database, of which this one may be a restored copy; "
+
+// IsRefusal reports whether text is the Refusal of this or the previous release.
+func IsRefusal(text string) bool { return strings.HasPrefix(text, refusalCause) }

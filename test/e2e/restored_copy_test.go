@@ -119,15 +119,32 @@ func TestACopyCannotHarmItsOriginal(t *testing.T) {
 
 	restored.Exec(`SET session_replication_role = replica; UPDATE queengate.clusters SET status = 'active'; TRUNCATE queengate.wipes`)
 	gateway.Kill()
-	began := time.Now()
+	s.Brokers[0].Stop(t)
+	s.Brokers[0].Binary = "" // the last release would give the copy the cell
+	stack.StartServers(t, s.Brokers[0])
+	time.Sleep(50 * time.Second) // longer than a recovery waits
+	wantRefused()
+	if n := outbound.Load(); n != 0 {
+		t.Fatalf("the copy has used Redis %d times while production was down", n)
+	}
+
+	takeOver := s.Command("reconcile", "--take-over", "--cell-key", s.CellKey())
+	takeOver.Env = append(takeOver.Env, "QUEENGATE_POSTGRES_CONTROL_DSN="+restored.DSN())
+	if out, err := takeOver.CombinedOutput(); err != nil {
+		t.Fatalf("reconcile --take-over: %v\n%s", err, out)
+	}
 	testkit.Eventually(t, time.Minute, "the copy to take over", func() bool {
 		r, err := ops.Try(t.Context(), "GET", "/readyz", nil)
 		return err == nil && r.Status == http.StatusOK && outbound.Load() > 0
 	})
-	t.Logf("the recovery waited for %v", time.Since(began))
 
+	// A running gateway stops when the cell is taken from it.
+	restored.Stop()
+	standby.Exec(`UPDATE queengate.incarnation_heartbeats SET heartbeat = heartbeat + 60000`) // ends its time as the source of a move
+	s.Run(t, "reconcile", "--take-over", "--cell-key", s.CellKey())
 	stack.StartServers(t, gateway)
 	serveFor(time.Second)
+	restored.Start()
 	select {
 	case err := <-exited:
 		if err == nil {

@@ -71,7 +71,7 @@ func New(deps Deps) *Guard {
 	return &Guard{
 		deps: deps, now: time.Now, wake: make(chan struct{}, 1), candidates: map[string]*candidate{},
 		conflicts: metric.Counter(deps.Registry, "queengate_broker_control_conflicts_total",
-			"Requests and announcements from a second control database, such as a restored copy, that were refused while the first one's gateways ran."),
+			"Requests and announcements from a second control database, such as a restored copy, that were refused."),
 	}
 }
 
@@ -147,7 +147,8 @@ func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verd
 	}
 	g.progress.observe(g.record.Owner, now)
 	complete, ownerRuns := g.record.complete(l), now.Sub(g.heard) < restartSilence
-	moving := reason == lineage.TakeOver || complete && g.progress.readOnly
+	rival := g.record.isRival(l)
+	moving := reason == lineage.TakeOver || complete && g.progress.readOnly && (!rival || l.ID() == g.local)
 	if moving && now.Sub(g.progress.since) >= moveStall {
 		g.deps.Log.Warn("serving a moved control database", "incarnation", l.ID(), "previous", g.record.Owner.ID(), "has_last_heartbeat", complete)
 		// Without word from the owner's gateways, the record may have been restored together with l.
@@ -163,14 +164,19 @@ func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verd
 	}
 
 	switch {
-	case unread && !lost, complete && g.heard.Sub(c.first) < holdTime:
+	case unread && !lost:
+		return lineage.Waiting, true
+	case rival: // only the operator can give it the cell
+	case complete && g.heard.Sub(c.first) < holdTime:
 		return lineage.Waiting, true
 	case !ownerRuns && lost:
 		return lineage.Unknown, false
 	case !ownerRuns, g.heard.Before(c.first): // they may have stopped just now
 		return lineage.Waiting, false
 	}
-	g.record.Rival = l.ID()
+	if g.record.addRival(l[0]) {
+		g.requestSync()
+	}
 	if now.Sub(g.warned) >= warnInterval {
 		g.warned = now
 		g.deps.Log.Warn("refusing a second control database, which may be a restored copy", "refused", l.ID(), "serving", g.record.Owner.ID())

@@ -137,7 +137,7 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 		"the copy is first after the brokers were cut off": func(c *testCell) {
 			c.run(2, production, copied)
 			c.advance(time.Hour)
-			c.run(10, waiting)
+			c.run(10, "y:9,a:2=waiting")
 		},
 		"an outage of the cell does not count as silence": func(c *testCell) {
 			c.down = true
@@ -150,19 +150,39 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 			c.run(2, recovered)
 			c.run(2, recovered, "a:6=refused", "b:7,a:*=refused")
 		},
-		"production returns after a copy that ran beside it took over": func(c *testCell) {
-			c.run(4, production, copied)
-			c.run(46, recovered)
-			c.brokers[1] = c.newBroker()
-			c.run(2, recovered, "older:9,a:3=refused")
-			c.run(1, "b:0,a:5=accepted")
-			c.run(2, "b:6,a:5=accepted", copied)
+		"refused copies never take over, through restarts of everything": func(c *testCell) {
+			c.run(8, production, copied, "y:9,a:5=copy")
+			c.run(60, copied, "y:9,a:5=copy")
+			c.brokers = []*Guard{c.newBroker(), c.newBroker()}
+			c.run(60, "x2:b,x:a,a:2=copy", "y2:b,y:*,a:5=copy")
+			c.run(4, "b:0,a:5=accepted")
 		},
-		"but not after an hour": func(c *testCell) {
+		"a refused copy is no target of a move": func(c *testCell) {
+			c.run(8, production, "x:9,a:5=copy")
+			c.run(60, readOnly, "x:9,a:5=copy")
+		},
+		"a recovery takes over beside a refused copy": func(c *testCell) {
 			c.run(4, production, copied)
+			c.run(46, "r:9,a:2=accepted", copied)
+		},
+		"the operator gives a refused copy the cell, which then restarts like any owner": func(c *testCell) {
+			c.run(4, production, copied)
+			c.run(60, copied)
+			c.run(1, "x:9,a:2 take-over=accepted")
+			c.run(2, recovered)
+			c.run(4, "y:0,x:9,a:2=accepted")
+		},
+		"a refused original does not keep its successor or its backups from the cell": func(c *testCell) {
 			c.run(46, recovered)
-			c.advance(rivalReturn)
-			c.run(2, recovered, "b:0,a:5=refused")
+			c.run(2, recovered, "a:6=refused")
+			c.run(60, "a:6=refused")
+			c.run(4, "y:0,x:9,a:2=accepted")
+			c.run(46, "r:b,a:1=accepted")
+		},
+		"a gateway that follows a failover ends the refusal of the new primary": func(c *testCell) {
+			c.run(8, production, "b:9,a:4=copy")
+			c.run(1, "b:9,a:*=accepted", "b:9,a:4=accepted")
+			c.run(4, "c:0,b:9,a:4=accepted")
 		},
 		"production returns after a copy was taken for its restart": func(c *testCell) {
 			c.run(4, "x:9,a:5=accepted")
@@ -198,14 +218,14 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 		"a source that becomes writable returns, even after hours": func(c *testCell) {
 			c.run(6, readOnly, moved)
 			for range 4 {
-				c.advance(rivalReturn / 2)
+				c.advance(sourceReturn / 2)
 				c.run(1, readOnly, moved)
 			}
 			c.run(2, "b:a,a:*=accepted", "x:b,a:5=copy")
 		},
 		"but not once its gateways have been gone for an hour": func(c *testCell) {
 			c.run(6, readOnly, moved)
-			c.advance(rivalReturn)
+			c.advance(sourceReturn)
 			c.run(2, moved, "a:a=refused", "a:5=copy")
 		},
 		"the operator confirms a move, and the source cannot return": func(c *testCell) {

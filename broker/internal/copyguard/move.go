@@ -11,12 +11,15 @@ import (
 // write announces a new one within three seconds.
 const moveStall = 5 * time.Second
 
+// sourceReturn is how long the cell serves the source of a move after it last heard its gateways.
+const sourceReturn = time.Hour
+
 // move describes the source of a moved control database. The cell serves its gateways too, so that they can be restarted one at a
 // time, but only until it is written to again.
 type move struct {
 	Sources   []string  `json:"sources"`             // its incarnations, at most maxFormer
 	Heartbeat int64     `json:"heartbeat"`           // its last
-	Until     time.Time `json:"until"`               // rivalReturn after its gateways were last heard
+	Until     time.Time `json:"until"`               // sourceReturn after its gateways were last heard
 	Confirmed bool      `json:"confirmed,omitempty"` // by the operator or the cell's own move, so the source cannot return
 	Lossless  string    `json:"lossless,omitempty"`  // the target's incarnation, if it is known to have lost nothing
 }
@@ -36,7 +39,7 @@ func (p *progress) observe(owner lineage.Lineage, now time.Time) {
 
 // moveTo makes l the owner. The source of an unfinished move stays one.
 func (r *record) moveTo(l lineage.Lineage, lossless bool, now time.Time) {
-	m := move{Sources: []string{r.Owner.ID()}, Until: now.Add(rivalReturn)}
+	m := move{Sources: []string{r.Owner.ID()}, Until: now.Add(sourceReturn)}
 	if now.Before(r.Move.Until) {
 		m.Sources, m.Heartbeat = append(m.Sources, r.Move.Sources...), r.Move.Heartbeat
 	}
@@ -70,7 +73,7 @@ func (r *record) isTarget(in lineage.Incarnation) bool {
 func (r *record) admitSource(l lineage.Lineage, now time.Time) bool {
 	m := r.Move
 	if l[0].Heartbeat <= m.Heartbeat {
-		r.Move.Sources, r.Move.Until = withID(m.Sources, l.ID()), now.Add(rivalReturn)
+		r.Move.Sources, r.Move.Until = withID(m.Sources, l.ID()), now.Add(sourceReturn)
 		return true
 	}
 	r.Move = move{}

@@ -12,9 +12,8 @@ const (
 	restartSilence = 3 * time.Second
 	// restoreSilence is the same for any other database.
 	restoreSilence = 45 * time.Second
-	// rivalReturn is how long an owner can return after a database that ran beside it has replaced it.
-	rivalReturn = time.Hour
-	maxFormer   = 16
+	maxFormer      = 16
+	maxRivals      = 64
 )
 
 // record says which control database owns the cell. Brokers share it through the cell's database. Its slices are immutable.
@@ -23,8 +22,8 @@ type record struct {
 	Owner lineage.Lineage `json:"owner"`
 	// Former has the owner's earlier incarnations, which gateways present until they reconnect.
 	Former []string `json:"former,omitempty"`
-	// Rival was last refused while the owner's gateways ran.
-	Rival string `json:"rival,omitempty"`
+	// Rivals were refused while the owner's gateways ran, each with its heartbeat at that time. Newest first.
+	Rivals []lineage.Incarnation `json:"rivals,omitempty"`
 	// A database with the heartbeat Displaced gets the cell back until ReturnBy.
 	Displaced lineage.Incarnation `json:"displaced,omitzero"`
 	ReturnBy  time.Time           `json:"return_by,omitzero"`
@@ -48,8 +47,12 @@ func (r *record) admit(l lineage.Lineage, local string, silence time.Duration, n
 		return true
 	case owner == "", followed(owner), slices.ContainsFunc(r.Former, followed):
 		r.replaceOwner(l, r.Former)
-	case l.ID() == local, silence >= restoreSilence, silence >= restartSilence && r.complete(l):
-		r.takeOver(l, l.ID() == local, now)
+	case l.ID() == local:
+		r.takeOver(l, true, now)
+	case r.isRival(l):
+		return false
+	case silence >= restoreSilence, silence >= restartSilence && r.complete(l):
+		r.takeOver(l, false, now)
 	default:
 		return false
 	}
@@ -66,11 +69,7 @@ func (r *record) admit(l lineage.Lineage, local string, silence time.Duration, n
 func (r *record) takeOver(l lineage.Lineage, certain bool, now time.Time) {
 	old := r.Owner[0]
 	r.Displaced, r.ReturnBy = lineage.Incarnation{ID: old.ID, Heartbeat: max(old.Heartbeat, l.Heartbeat(old.ID)+1)}, time.Time{}
-	switch {
-	case certain:
-	case l.Has(r.Rival):
-		r.ReturnBy = now.Add(rivalReturn)
-	case r.complete(l):
+	if !certain && r.complete(l) {
 		r.ReturnBy = now.Add(restoreSilence)
 	}
 	if r.complete(l) {
@@ -83,9 +82,31 @@ func (r *record) takeOver(l lineage.Lineage, certain bool, now time.Time) {
 
 func (r *record) replaceOwner(l lineage.Lineage, former []string) {
 	r.Term, r.Owner, r.Former = r.Term+1, l, former
-	if l.Has(r.Rival) {
-		r.Rival = ""
+	r.Rivals = slices.DeleteFunc(slices.Clone(r.Rivals), func(in lineage.Incarnation) bool { return in.ID == l.ID() })
+}
+
+// isRival reports whether l is a refused database, which may have been restarted or copied since. The owner can descend from a
+// rival too, so the newest incarnation that is known decides.
+func (r *record) isRival(l lineage.Lineage) bool {
+	for i, in := range l {
+		refused := lineage.Lineage(r.Rivals)
+		if refused.Has(in.ID) && (i == 0 || in.Heartbeat >= refused.Heartbeat(in.ID)) {
+			return true
+		}
+		if r.Owner.Has(in.ID) {
+			return false
+		}
 	}
+	return false
+}
+
+// addRival reports whether the incarnation is new to the list. It drops the oldest beyond maxRivals.
+func (r *record) addRival(in lineage.Incarnation) bool {
+	if in.ID == r.Owner.ID() || lineage.Lineage(r.Rivals).Has(in.ID) {
+		return false
+	}
+	r.Rivals = append([]lineage.Incarnation{in}, r.Rivals[:min(len(r.Rivals), maxRivals-1)]...)
+	return true
 }
 
 // withID returns ids with id, and drops the oldest beyond maxFormer.
@@ -114,8 +135,8 @@ func (r *record) merge(stored record) {
 	case stored.Owner.ID() == r.Owner.ID():
 		r.Term, r.Owner = max(r.Term, stored.Term), r.Owner.Merge(stored.Owner)
 		r.Move.merge(stored.Move)
-		if r.Rival == "" {
-			r.Rival = stored.Rival
+		for _, in := range slices.Backward(stored.Rivals) {
+			r.addRival(in)
 		}
 	case stored.Term >= r.Term:
 		*r = stored
