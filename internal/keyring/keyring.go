@@ -10,7 +10,7 @@ import (
 	"fmt"
 )
 
-// Purposes of stored values. A new one also needs a check in package rehearsal.
+// Purposes of stored values. A new one also needs a kind in package secrets.
 const (
 	TOTP         = "queengate TOTP secrets"
 	Webhooks     = "queengate webhook secrets 1"

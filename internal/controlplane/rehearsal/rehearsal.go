@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/internal/controlplane/secrets"
 )
 
 // ErrDamaged means that a part of the backup is missing or unreadable. ErrDifferences means that all of it is readable, but
@@ -78,8 +79,8 @@ func Run(ctx context.Context, out io.Writer, o Options) error {
 	if lastUsed != nil {
 		r.add(subject, "a gateway last used it at "+lastUsed.UTC().Format(time.RFC3339), nil)
 	}
-	for _, kind := range secrets {
-		fact, err := kind.check(ctx, control, o.StorageKeys)
+	for _, kind := range secrets.Kinds {
+		fact, err := checkSecrets(ctx, control, kind, o.StorageKeys)
 		r.add(subject, fact, err)
 	}
 
