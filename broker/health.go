@@ -12,6 +12,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/databaseid"
 	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/lineage"
 	"github.com/queengate/queengate/internal/obs"
@@ -108,18 +109,34 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 func (b *Broker) livez(x *httpapi.Exchange) error {
 	x.Ctx.Response.Header.Set(wire.HeaderSpoolOption, "true")
 	x.Ctx.Response.Header.Set(wire.HeaderJobIDOptions, "true")
-	reason := lineage.Reason(x.Ctx.Request.Header.Peek(lineage.Header))
-	if verdict := b.copies.Announce(b.verifier.Lineage(&x.Ctx.Request.Header, x.Begin), reason); verdict != lineage.Unknown {
-		x.Ctx.Response.Header.Set(lineage.Header, string(verdict))
-		if verdict == lineage.Accepted && reason != lineage.Starting { // a gateway that keeps failing to start serves no worker
-			b.heartbeat.Contact.HeardGateway(x.Begin)
-		}
+	if claims, ok := b.verifier.GatewayClaims(&x.Ctx.Request.Header, x.Begin); ok {
+		b.answerAnnouncement(x, &claims)
 	}
 	if b.offerMultiplexing(x.Ctx) {
 		return nil
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, `{"status":"alive"}`...) })
 	return nil
+}
+
+// answerAnnouncement adds the id of the database and the verdict on a gateway's lineage to the response. A broker with another
+// database than the cell's gives no verdict, because that database may belong to another installation.
+func (b *Broker) answerAnnouncement(x *httpapi.Exchange, claims *wire.CellClaims) {
+	if identity := b.deps.Identity; identity != nil {
+		x.Ctx.Response.Header.Set(databaseid.Header, identity.ID())
+	}
+	if b.checkDatabase(claims.Database) != nil {
+		return
+	}
+	reason := lineage.Reason(x.Ctx.Request.Header.Peek(lineage.Header))
+	verdict := b.copies.Announce(claims.Lineage, reason)
+	if verdict == lineage.Unknown {
+		return
+	}
+	x.Ctx.Response.Header.Set(lineage.Header, string(verdict))
+	if verdict == lineage.Accepted && reason != lineage.Starting { // a gateway that keeps failing to start serves no worker
+		b.heartbeat.Contact.HeardGateway(x.Begin)
+	}
 }
 
 // readyz responds 200 if the database has responded recently and the broker is not draining. A header tells gateways of

@@ -116,7 +116,8 @@ func (e *Engine) open(ctx context.Context, cfg *Config) (*broker.Broker, error) 
 	}
 	e.closers = append(e.closers, closeSpool)
 
-	at := pg.Config{DSN: cfg.DSN, MaxConn: cmp.Or(cfg.MaxConns, 16), AppName: "queengate-engine", Log: log, Admit: cell.SameQueueDatabase(log, cfg.SpoolDir)}
+	at := pg.Config{DSN: cfg.DSN, MaxConn: cmp.Or(cfg.MaxConns, 16), AppName: "queengate-engine", Log: log}
+	at.Admit = cell.SameQueueDatabase(log, cfg.SpoolDir).Admit
 	if cfg.SpoolDir != "" {
 		at.TimelineFile = filepath.Join(cfg.SpoolDir, "timelines")
 	}

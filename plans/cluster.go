@@ -167,4 +167,6 @@ type Cell struct {
 	Slug    string
 	BaseURL string // http://host:port of its brokers, separated by commas; dns+http:// for all addresses of a name
 	Status  string // active, draining or dead
+
+	DatabaseID string // of the database that its brokers must use; empty before the first contact
 }

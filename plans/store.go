@@ -125,6 +125,9 @@ const (
 	sqlCutoffs = `SELECT id, tenant_id, issuer_id, cluster_id, coalesce(subject, ''), not_before FROM queengate.token_cutoffs`
 )
 
+// sqlCellDatabases is not part of sqlCells, so that a gateway of 0.10.0 can read the snapshot file.
+const sqlCellDatabases = `SELECT slug, database_id FROM (SELECT * FROM queengate.cells WHERE database_id IS NOT NULL) AS contacted`
+
 // sqlChanges reads the change log from the row that was seen last, that row included, at most limit rows.
 const sqlChanges = `SELECT seq, at, kind, id FROM queengate.inval_log WHERE seq >= $1 ORDER BY seq LIMIT $2`
 
@@ -142,6 +145,7 @@ func newQueries(ch *changes) (*catalogue, queryList) {
 	var b queryList
 	queue(&b, ch, sqlTenants, "tenant", "id", ch.tenants, c.scanTenant)
 	queue(&b, ch, sqlCells, "cell", "slug", ch.cells, c.scanCell)
+	queue(&b, ch, sqlCellDatabases, "cell", "slug", ch.cells, c.scanCellDatabase)
 	queue(&b, ch, sqlPlans, "plan", "code", ch.plans, c.scanPlan)
 	queue(&b, ch, sqlClusters, "cluster", "id", ch.clusters, c.scanCluster)
 	queue(&b, ch, sqlOperators, "user", "id", ch.users, c.scanOperator)
@@ -210,6 +214,17 @@ func (c *catalogue) scanCell(rows pgx.Rows) error {
 		return err
 	}
 	c.cells[cell.Slug] = &cell
+	return nil
+}
+
+func (c *catalogue) scanCellDatabase(rows pgx.Rows) error {
+	var slug, id string
+	if err := rows.Scan(&slug, &id); err != nil {
+		return err
+	}
+	if cell := c.cells[slug]; cell != nil {
+		cell.DatabaseID = id
+	}
 	return nil
 }
 

@@ -14,6 +14,8 @@ type Cell struct {
 	Clusters      int       `json:"clusters" etag:"-"`
 	CreatedAt     time.Time `json:"created_at"`
 
+	DatabaseID string `json:"database_id,omitzero" etag:"-" doc:"Of the database that its brokers must use. Absent before the first contact."`
+
 	CapacityBytes            int64  `json:"capacity_bytes,omitzero" doc:"Disk space for the database. Absent if unknown."`
 	CommittedBytes           int64  `json:"committed_bytes,omitzero" etag:"-" doc:"Sum of its clusters' storage limits."`
 	UnlimitedStorageClusters int    `json:"unlimited_storage_clusters,omitzero" etag:"-" doc:"Clusters that committed_bytes leaves out because they have no storage limit."`
@@ -48,6 +50,8 @@ type CellPatch struct {
 	Capacity *float64 `json:"capacity_msgs_per_sec,omitzero" minimum:"1" maximum:"1000000000" doc:"Weighs the cell in placement. Default: 10000."`
 
 	CapacityBytes *int64 `json:"capacity_bytes,omitzero" minimum:"0" maximum:"1000000000000000" doc:"Disk space for the database, for warnings and alerts; 0 clears it."`
+
+	DatabaseID *string `json:"database_id,omitzero" doc:"Accepts another database. Gateways stop using the brokers of the previous one."`
 }
 
 // BrokerAddress adds an address to a cell's base_url.
@@ -58,7 +62,7 @@ type BrokerAddress struct {
 // BrokerHealth is a broker as the responding gateway sees it.
 type BrokerHealth struct {
 	Address      string `json:"address"`
-	State        string `json:"state" enum:"ready,database_down,draining,ejected,key_rejected,down"`
+	State        string `json:"state" enum:"ready,database_down,draining,ejected,key_rejected,wrong_database,down"`
 	Ejections    int64  `json:"ejections"`
 	SpoolPending *int64 `json:"spool_pending" doc:"Messages waiting in the spool. Null if the broker did not respond."`
 	SpoolFailed  *int64 `json:"spool_failed"`

@@ -43,6 +43,9 @@ type CellClaims struct {
 	// Lineage names the incarnation of the signer's control database, so that a broker can refuse a restored copy. Its format is
 	// internal. A token without it is not checked.
 	Lineage string
+
+	// Database is the id of the cell's database. A broker that uses another refuses the token. A token without it is not checked.
+	Database string
 }
 
 type cellJWT struct {
@@ -61,6 +64,7 @@ type cellJWT struct {
 
 	CompletedRetention int32  `json:"rtd,omitempty"`
 	Lineage            string `json:"lin,omitempty"`
+	Database           string `json:"dbi,omitempty"`
 }
 
 // cellIssuer and the audience prefix pin a token to its use: a token of one cell is worth nothing in another.
@@ -84,7 +88,7 @@ func SignCell(key ed25519.PrivateKey, cell string, c CellClaims, now time.Time) 
 		Tenant: c.Tenant.String(), Cluster: c.Cluster, Access: c.Access.String(),
 		MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Rate: c.RequestsPerSecond,
 		RetentionCeiling: c.RetentionCeiling, RefuseUnbounded: c.RefuseUnbounded, WithholdPayloads: c.WithholdPayloads,
-		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage,
+		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage, Database: c.Database,
 	})
 	t.Header["kid"] = KeyID(key.Public().(ed25519.PublicKey))
 	return t.SignedString(key)
@@ -123,6 +127,6 @@ func VerifyCell(keys map[string]ed25519.PublicKey, cell, token string, now time.
 		Subject: c.Subject, Tenant: tenant, Cluster: c.Cluster, Access: access,
 		MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, RequestsPerSecond: c.Rate, Expires: c.ExpiresAt.Time,
 		RetentionCeiling: c.RetentionCeiling, RefuseUnbounded: c.RefuseUnbounded, WithholdPayloads: c.WithholdPayloads,
-		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage,
+		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage, Database: c.Database,
 	}, nil
 }

@@ -16,12 +16,12 @@ var cellTable = table[wire.Cell]{"CELL CLASS STATUS CLUSTERS BROKERS", func(c wi
 }}
 
 // cellSettingsTable shows everything that create and update can set.
-var cellSettingsTable = table[wire.Cell]{cellTable.header + " REGION CAPACITY DISK", func(c wire.Cell) row {
+var cellSettingsTable = table[wire.Cell]{cellTable.header + " REGION CAPACITY DISK DATABASE", func(c wire.Cell) row {
 	var disk string
 	if c.CapacityBytes > 0 {
 		disk = parse.FormatBytes(c.CapacityBytes)
 	}
-	return append(cellTable.cells(c), c.Region, c.Capacity, disk)
+	return append(cellTable.cells(c), c.Region, c.Capacity, disk, c.DatabaseID)
 }}
 
 func parseBrokers(text string) (string, error) { return strings.Join(parse.List(text), ","), nil }
@@ -33,7 +33,7 @@ func (a *app) cellsCommand() *cobra.Command {
 	create := command(a.admin, "create CELL", "Register a pool of brokers", func(ctx context.Context, c *control.Client, args []string) error {
 		return show(c.CreateCell(ctx, wire.CellCreate{Slug: args[0], CellPatch: patch}))
 	})
-	update := command(a.admin, "update CELL", "Change a cell's brokers, class, status, region or capacity", func(ctx context.Context, c *control.Client, args []string) error {
+	update := command(a.admin, "update CELL", "Change a cell", func(ctx context.Context, c *control.Client, args []string) error {
 		return show(c.UpdateCell(ctx, args[0], patch))
 	}, names)
 	for _, cmd := range []*cobra.Command{create, update} {
@@ -45,7 +45,8 @@ func (a *app) cellsCommand() *cobra.Command {
 		cmd.Flags().Var(ifGiven(&patch.CapacityBytes, parse.Bytes), "disk", "`size` of the disk space for its database; 0 clears it")
 	}
 	must(create.MarkFlagRequired("brokers"))
-	update.MarkFlagsOneRequired("brokers", "class", "status", "region", "capacity", "disk")
+	update.Flags().Var(ifGiven(&patch.DatabaseID, verbatim), "database-id", "`id` of the database that replaces the cell's database")
+	update.MarkFlagsOneRequired("brokers", "class", "status", "region", "capacity", "disk", "database-id")
 	return group("cells", "Manage pools of brokers",
 		cellTable.listCommand(a, "List cells", (*control.Client).Cells, "q", "status", "class"), create, update, a.drainCellCommand(),
 		a.deleteCommand("cell", "Delete a cell that has no clusters", (*control.Client).DeleteCell, names))

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
+
+	"golang.org/x/term"
 
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/datadir"
@@ -13,14 +16,25 @@ import (
 	"github.com/queengate/queengate/internal/sdkfiles"
 )
 
-// printBanner tells what runs where and gives three lines to paste: a push, a pop and the ack of what was popped. The
-// pop keeps its answer in a variable, from which the ack takes its ids with nothing but a POSIX shell and sed.
+// printBanner prints the addresses and an example. Output that is not a terminal may be a service's log, so it gets the
+// password and the key only when they are new.
 func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Duration) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nQueengate is ready (%.1f s)\n\n", took.Seconds())
-	password := c.AdminPassword
-	if c.passwordOutdated {
+	terminal := isTerminal(w)
+	password := "(admin_password in " + credentialsFile + ")"
+	switch {
+	case c.passwordOutdated:
 		password = "(changed; for a new one, remove admin_password from " + credentialsFile + " and restart)"
+	case terminal || c.newPassword:
+		password = c.AdminPassword
+	}
+	key := "(api_key in " + credentialsFile + ")"
+	switch {
+	case c.keyOutdated:
+		key = "(rotated; put the new one into api_key in " + credentialsFile + ")"
+	case terminal || c.newKey:
+		key = c.APIKey
 	}
 	for _, line := range [][2]string{
 		{"dashboard", c.DashboardURL},
@@ -30,7 +44,7 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Durati
 		{"gateway", strings.TrimSpace(c.GatewayURL + "  " + c.GatewayHTTPSURL)},
 		{"kafka", c.KafkaAddr},
 		{"operators", c.OpsURL},
-		{"demo key", c.APIKey},
+		{"demo key", key},
 		{"more", dir.Path(credentialsFile)},
 		{"note", incompleteBuildNote()},
 	} {
@@ -38,17 +52,30 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Durati
 			fmt.Fprintf(&b, "  %-10s %s\n", line[0], line[1])
 		}
 	}
+	if key == c.APIKey {
+		writeExample(&b, c)
+	}
+	// A terminal that is gone is no reason to stop serving.
+	_, _ = io.WriteString(w, b.String())
+}
+
+func isTerminal(w io.Writer) bool {
+	file, ok := w.(*os.File)
+	return ok && term.IsTerminal(int(file.Fd()))
+}
+
+// writeExample writes three lines to paste: a push, a pop and its ack. They need only a POSIX shell and sed.
+func writeExample(b *strings.Builder, c *credentials) {
 	b.WriteString("\n  try it: push, pop, ack\n\n")
 	auth := fmt.Sprintf("-H 'Authorization: Bearer %s'", c.APIKey)
 	field := func(name string) string {
 		return fmt.Sprintf(`$(printf %%s "$popped" | sed 's/.*"%s":"\([^"]*\)".*/\1/')`, name)
 	}
-	fmt.Fprintf(&b, "curl -sS %s '%s/api/v1/push' -d '{\"items\":[{\"queue\":\"hello\",\"payload\":{\"n\":1}}]}'\n", auth, c.GatewayURL)
-	fmt.Fprintf(&b, "popped=$(curl -sS %s '%s/api/v1/pop/queue/hello?batch=1&wait=true&timeout=2000'); echo \"$popped\"\n", auth, c.GatewayURL)
-	fmt.Fprintf(&b, "curl -sS %s '%s/api/v1/ack' -d \"{\\\"transactionId\\\":\\\"%s\\\",\\\"partitionId\\\":\\\"%s\\\",\\\"leaseId\\\":\\\"%s\\\"}\"\n\n",
+	fmt.Fprintf(b, "curl -sS %s '%s/api/v1/push' -d '{\"items\":[{\"queue\":\"hello\",\"payload\":{\"n\":1}}]}'\n", auth, c.GatewayURL)
+	fmt.Fprintf(b, "popped=$(curl -sS %s '%s/api/v1/pop/queue/hello?batch=1&wait=true&timeout=2000'); echo \"$popped\"\n", auth, c.GatewayURL)
+	fmt.Fprintf(b, "curl -sS %s '%s/api/v1/ack' "+
+		"-d \"{\\\"transactionId\\\":\\\"%s\\\",\\\"partitionId\\\":\\\"%s\\\",\\\"leaseId\\\":\\\"%s\\\"}\"\n\n",
 		auth, c.GatewayURL, field("transactionId"), field("partitionId"), field("leaseId"))
-	// A terminal that is gone is no reason to stop serving.
-	_, _ = io.WriteString(w, b.String())
 }
 
 // manualURL returns the manual's address on the gateway, or "" if this build has no manual.

@@ -80,9 +80,6 @@ func runBootstrap(ctx context.Context, in *invocation) error {
 	if result.Warning != "" {
 		fmt.Fprintln(in.stderr, "Warning:", result.Warning)
 	}
-	if result.ReplacedURL != "" {
-		fmt.Fprintf(in.stderr, "Warning: cell %s already exists, and its brokers have changed from %s to %s\n", r.Cell, result.ReplacedURL, r.BaseURL)
-	}
 	if result.Created {
 		warnOfNewCluster(ctx, in, pool, r.Cluster)
 	}

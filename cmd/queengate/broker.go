@@ -92,7 +92,7 @@ func (p *process) addBroker(ctx context.Context, o brokerOptions) error {
 	p.onClose(closeSpool)
 	b, err := cell.NewBroker(o.log, o.database.Pool, o.database.Watch, broker.Deps{
 		Registry: p.metrics, Listener: ln, Socket: o.socket, InProcess: o.pipes, Mesh: o.mesh, Spool: spool, Tracer: tracer,
-		Dashboard: dashboard.BrokerHandler(),
+		Dashboard: dashboard.BrokerHandler(), Identity: o.database.identity,
 	}, cfg, store.LeaseAsyncCommit(c.LeaseAsync))
 	if err != nil {
 		return usageError{err}

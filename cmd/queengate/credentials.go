@@ -3,14 +3,12 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
-	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
@@ -41,6 +39,9 @@ type credentials struct {
 	OperatorKey     string `json:"operator_key"` // for the admin API
 
 	passwordOutdated bool // AdminPassword no longer logs in
+	keyOutdated      bool // APIKey has expired or was revoked
+	newPassword      bool // this start has set AdminPassword
+	newKey           bool // this start has created APIKey
 }
 
 const credentialsFile = "credentials.json"
@@ -112,52 +113,48 @@ func (c *credentials) write(dir *datadir.Dir) error {
 	return dir.WriteFile(credentialsFile, text)
 }
 
-// ensureDemo makes the demo tenant at the brokers of baseURL and completes c with its keys. Keys of an earlier start are
-// kept while they are live. One whose text is lost, because a crash came between its making and its writing, is revoked
-// and made anew: the database holds only hashes.
+// ensureDemo creates the demo tenant at the brokers of baseURL, and completes c with its keys.
 func ensureDemo(ctx context.Context, pool *pgxpool.Pool, c *credentials, cell, baseURL string) error {
-	request := bootstrap.Request{Tenant: "demo", TenantName: "Demo", Cluster: demoCluster, Plan: "dedicated-s", Cell: cell, BaseURL: baseURL}
-	for range 2 {
-		result, err := bootstrap.Bootstrap(ctx, pool, request)
-		if err != nil {
-			return err
-		}
-		if result.Created { // Queen's 0.15 SDKs never retry a 429, so the demo delays requests instead
-			if _, err := pool.Exec(ctx, `SELECT queengate.set_limit_override($1, '{"max_delay_ms": 25000}')`, result.ClusterID); err != nil {
-				return fmt.Errorf("set the demo cluster's maximum delay: %w", err)
-			}
-		}
-		for _, k := range result.Keys {
-			*c.key(k.Name) = k.Plaintext.Reveal()
-		}
-		lost, err := lostKeys(ctx, pool, c, result.ClusterID)
-		if err != nil || len(lost) == 0 {
-			return err
-		}
-		for _, id := range lost {
-			if _, err := pool.Exec(ctx, "SELECT queengate.revoke_api_key($1, $2)", result.ClusterID, id); err != nil {
-				return fmt.Errorf("revoke a key whose text is lost: %w", err)
-			}
+	if err := revokeUnsavedKeys(ctx, pool, c); err != nil {
+		return fmt.Errorf("revoke the demo keys that %s lacks: %w", credentialsFile, err)
+	}
+	result, err := bootstrap.Bootstrap(ctx, pool, bootstrap.Request{
+		Tenant: demoTenant, TenantName: "Demo", Cluster: demoCluster, Plan: "dedicated-s", Cell: cell, BaseURL: baseURL, ReplaceBrokers: true,
+	})
+	if err != nil {
+		return err
+	}
+	if result.Created { // Queen's 0.15 SDKs never retry a 429, so the demo delays requests instead
+		if _, err := pool.Exec(ctx, `SELECT queengate.set_limit_override($1, '{"max_delay_ms": 25000}')`, result.ClusterID); err != nil {
+			return fmt.Errorf("set the demo cluster's maximum delay: %w", err)
 		}
 	}
-	return errors.New("cannot create the demo tenant's keys")
+	saved := c.APIKey
+	for _, k := range result.Keys {
+		*c.key(k.Name) = k.Plaintext.Reveal()
+	}
+	c.newKey = c.APIKey != saved
+	const outdated = `SELECT NOT EXISTS (SELECT FROM queengate.api_keys WHERE hash = sha256($1) AND ` + keyIsLive + `)`
+	if err := pool.QueryRow(ctx, outdated, []byte(c.APIKey)).Scan(&c.keyOutdated); err != nil {
+		return fmt.Errorf("read the demo key: %w", err)
+	}
+	return nil
 }
 
-// lostKeys returns the live keys that carry the name of one of ours but another text.
-func lostKeys(ctx context.Context, pool *pgxpool.Pool, c *credentials, cluster uuid.UUID) ([]uuid.UUID, error) {
-	var lost []uuid.UUID
+const keyIsLive = `revoked_at IS NULL AND (expires_at IS NULL OR expires_at > now())`
+
+// revokeUnsavedKeys revokes the demo keys for whose names c has no key, as after a crash between their creation and the
+// writing of the file. The database holds only hashes, so they must be created again.
+func revokeUnsavedKeys(ctx context.Context, pool *pgxpool.Pool, c *credentials) error {
+	var names []string
 	for _, spec := range bootstrap.DefaultKeys() {
-		hash := sha256.Sum256([]byte(*c.key(spec.Name)))
-		var ids []uuid.UUID
-		// All live keys of the name, unless one of them is ours.
-		err := pool.QueryRow(ctx, `SELECT coalesce(array_agg(id) FILTER (WHERE NOT ours), '{}') FROM (
-			SELECT id, bool_or(hash = $3) OVER () AS ours FROM queengate.api_keys
-			WHERE cluster_id = $1 AND name = $2 AND revoked_at IS NULL AND (expires_at IS NULL OR expires_at > now())) k`,
-			cluster, spec.Name, hash[:]).Scan(&ids)
-		if err != nil {
-			return nil, fmt.Errorf("keys of the demo tenant: %w", err)
+		if *c.key(spec.Name) == "" {
+			names = append(names, spec.Name)
 		}
-		lost = append(lost, ids...)
 	}
-	return lost, nil
+	_, err := pool.Exec(ctx, `SELECT queengate.revoke_api_key(cluster_id, id) FROM queengate.api_keys
+		WHERE name = ANY ($3) AND `+keyIsLive+` AND cluster_id = (
+			SELECT c.id FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id WHERE t.slug = $1 AND c.slug = $2)`,
+		demoTenant, demoCluster, names)
+	return err
 }

@@ -73,6 +73,7 @@ func (p *process) openControlDatabase(ctx context.Context) (*pgxpool.Pool, error
 // queueDatabase is a broker's database. It refuses an outdated schema, a replaced primary and another installation's database.
 type queueDatabase struct {
 	*cell.Database
+	identity  *cell.Identity
 	log       *slog.Logger
 	connected atomic.Bool // at least once
 }
@@ -85,13 +86,14 @@ func (p *process) openQueueDatabase(ctx context.Context) (*queueDatabase, error)
 		return nil, usageError{errors.New("postgres.dsn is missing: want the address of a PostgreSQL")}
 	}
 	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.TimelinePath(), p.log, c.BrokerPool, "queengate-broker"
-	at.Admit = cell.SameQueueDatabase(p.log, c.Broker.SpoolDir)
+	identity := cell.SameQueueDatabase(p.log, c.Broker.SpoolDir)
+	at.Admit = identity.Admit
 	d, err := cell.OpenDatabase(ctx, at, c.Broker.Migrate)
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
 	p.onClose(func() error { d.Close(); return nil })
-	return &queueDatabase{Database: d, log: p.log}, nil
+	return &queueDatabase{Database: d, identity: identity, log: p.log}, nil
 }
 
 // transient reports whether err is an outage, which may end without an operator's help.

@@ -99,13 +99,20 @@ type gateway struct {
 	cache   *plans.Cache // the cache of the control database
 	proxy   *proxy.Gateway
 
+	brokers   map[string][]string // see presence.Options.Brokers
+	databases *presence.Databases
+
 	kafkaAddr string // see control.Options.KafkaAddr
 }
 
 // addGateway adds a gateway and its supporting components to the process. The gateway comes last, so it drains before
 // anything that its requests use stops.
 func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
-	g := &gateway{process: p, options: o}
+	brokers, err := p.config.Gateway.BrokersByCell()
+	if err != nil {
+		return usageError{err}
+	}
+	g := &gateway{process: p, options: o, brokers: brokers}
 	if err := g.newProxy(); err != nil {
 		return err
 	}
@@ -120,11 +127,8 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	p.health["redis"], p.health["control"] = fleetHealth(limiter), controlHealth(g.cache)
 	p.group.Add("book", g.cache)
 
-	brokers, err := p.config.Gateway.BrokersByCell()
-	if err != nil {
-		return usageError{err}
-	}
-	g.addAnnouncer(brokers)
+	g.addAnnouncer()
+	p.group.Add("cell databases", g.databases)
 	p.group.Add("quota", limiter)
 
 	// Not the admin pool: a flood of logins must not prolong a cluster's pause.
@@ -151,14 +155,17 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	return nil
 }
 
+func (g *gateway) presenceOptions() presence.Options {
+	return presence.Options{
+		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.cache.Snapshot,
+		Key: g.options.key, Brokers: g.brokers, InProcess: g.options.inProcess,
+	}
+}
+
 // addAnnouncer keeps the components that are added later from starting on a restored copy of a running installation. It must
 // come before all that reach Redis, brokers, tenants or a certificate authority.
-func (g *gateway) addAnnouncer(brokers map[string][]string) {
-	o := presence.Options{
-		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.cache.Snapshot,
-		Key: g.options.key, Brokers: brokers,
-		InProcess: g.options.inProcess,
-	}
+func (g *gateway) addAnnouncer() {
+	o := g.presenceOptions()
 	if g.options.cacheControlData {
 		o.File = g.options.dir.Path("control.lineage")
 	}
@@ -213,6 +220,7 @@ func (g *gateway) newProxy() error {
 	}
 	g.cache = plans.NewCache(o.log.With("part", "book"), o.pool, 0, cacheOptions...)
 	g.metrics.MustRegister(g.cache)
+	g.databases = presence.NewDatabases(g.presenceOptions())
 
 	store := meter.NewStore(o.pool)
 	var unsavedUsage quota.UnsavedFile
@@ -227,7 +235,7 @@ func (g *gateway) newProxy() error {
 	}
 	g.proxy, err = proxy.New(proxy.Options{
 		Config: cfg, Log: o.log, Cache: g.cache, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,
-		Fleet: fleet, Peers: store, MonthStore: store, UnsavedFile: unsavedUsage, Lineage: g.lineage.Claim,
+		Fleet: fleet, Peers: store, MonthStore: store, UnsavedFile: unsavedUsage, Lineage: g.lineage.Claim, Database: g.databases.ID,
 	})
 	if err != nil {
 		return usageError{err}

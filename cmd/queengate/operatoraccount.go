@@ -122,6 +122,7 @@ func ensureOperator(ctx context.Context, pool *pgxpool.Pool, c *credentials) err
 	if err != nil {
 		return fmt.Errorf("read operator %s: %w", c.AdminEmail, err)
 	}
+	c.newPassword = changed
 	c.passwordOutdated = !changed && !login.PasswordMatches(hash, c.AdminPassword)
 	c.OperatorKey, err = control.EnsureOperatorKey(ctx, pool, "up", c.OperatorKey)
 	return err

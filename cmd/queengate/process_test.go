@@ -109,11 +109,10 @@ func TestThePartsServeApart(t *testing.T) {
 	if again := once(bootstrap...); !strings.Contains(again, `"keys": []`) || errs.Len() > 0 {
 		t.Errorf("a second bootstrap minted keys or warned: %s%s", again, &errs)
 	}
-	replaced := broker
-	broker = freeAddr(t)
-	once("bootstrap", "--tenant", "acme", "--cluster", "orders", "--cell", "local", "--base-url", "http://"+broker)
-	if want := "changed from http://" + replaced + " to http://" + broker; !strings.Contains(errs.String(), want) {
-		t.Errorf("a bootstrap with another address warned %q, want %q", &errs, want)
+	errs.Reset()
+	replacing := append(bootstrap[:len(bootstrap):len(bootstrap)], "--base-url", "http://"+freeAddr(t))
+	if status := app(t.Context(), replacing, environ, io.Discard, &errs); status != 1 || !strings.Contains(errs.String(), "cells update") {
+		t.Errorf("a bootstrap with another address: status %d, %s", status, &errs)
 	}
 	part(t, environ, "broker", "--broker", broker)
 	part(t, append(environ, "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"), "gateway", "--data", t.TempDir(), "--http", gateway, "--https", "off")

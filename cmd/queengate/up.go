@@ -34,8 +34,11 @@ import (
 // demoCell is the cell of `up`: its one broker and its one database.
 const demoCell = "local"
 
-// demoCluster is the cluster of its demo tenant.
-const demoCluster = "demo"
+// The slugs of its demo tenant and cluster.
+const (
+	demoTenant  = "demo"
+	demoCluster = "demo"
+)
 
 // readyBudget is how long the components may take to become healthy.
 const readyBudget = 30 * time.Second
@@ -123,6 +126,9 @@ func (u *up) addComponents(ctx context.Context) error {
 	}
 	control, err := u.prepareControlDatabase(ctx)
 	if err != nil {
+		return err
+	}
+	if err := checkCellDatabase(ctx, control, queues.identity.ID()); err != nil {
 		return err
 	}
 	key, err := u.dir.EnsureCellKey()
@@ -270,6 +276,20 @@ func (u *up) checkCellUnused(ctx context.Context, control *pgxpool.Pool, brokerU
 	case others > 0 && at != brokerURL && !allRefuse(ctx, at):
 		return fmt.Errorf("postgres.dsn: cell %q of this database serves %d other clusters with the brokers at %s, which would be cut off; "+
 			"unset it, or run `queengate broker` and `queengate gateway`", demoCell, others, at)
+	}
+	return nil
+}
+
+// checkCellDatabase refuses a queue database other than the cell's. The gateway would never be ready, so queenctl could not accept it.
+func checkCellDatabase(ctx context.Context, control *pgxpool.Pool, id string) error {
+	var recorded string
+	const query = `SELECT coalesce(database_id, $2) FROM queengate.cells WHERE slug = $1`
+	if err := control.QueryRow(ctx, query, demoCell, id).Scan(&recorded); err != nil {
+		return fmt.Errorf("read cell %s: %w", demoCell, err)
+	}
+	if recorded != id {
+		return fmt.Errorf("postgres.dsn: its database is %s, but cell %s has %s; correct the address, or accept this database by running "+
+			"SELECT queengate.set_cell_database('%[2]s', '%[1]s') in the control database", id, demoCell, recorded)
 	}
 	return nil
 }

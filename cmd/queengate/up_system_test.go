@@ -44,7 +44,7 @@ func start(t *testing.T, data string, args ...string) *instance {
 	t.Helper()
 	up := newUp(t, data, args...)
 	stack.StartServers(t, up)
-	testkit.Eventually(t, testkit.Patience, "the banner", func() bool { return strings.Contains(up.Output(), "/api/v1/ack") })
+	testkit.Eventually(t, testkit.Patience, "the banner", func() bool { return strings.Contains(up.Output(), "demo key") })
 	return &instance{up}
 }
 

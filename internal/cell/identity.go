@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -31,26 +32,41 @@ const noIdentity = "none"
 
 var errOtherDatabase = errors.New("the address leads to another installation's database")
 
-// identityCheck keeps a process on one database: docs/operations/replaced-databases.md.
-type identityCheck struct {
+// Identity keeps a process on one database: docs/operations/replaced-databases.md.
+type Identity struct {
 	set      migrations.Set
 	spoolDir string // optional
 	log      *slog.Logger
 
-	mu sync.Mutex
-	id string // empty until a database is accepted
+	mu sync.Mutex   // serializes accept
+	id atomic.Value // of the accepted database
 }
 
-// SameQueueDatabase returns a pg.Config.Admit that accepts only the first database that it sees, and copies of it. If the
-// spool has messages, that must be the database that they were pushed for. spoolDir may be empty.
-func SameQueueDatabase(log *slog.Logger, spoolDir string) func(context.Context, *pgconn.PgConn) error {
-	return (&identityCheck{set: migrations.Broker, spoolDir: spoolDir, log: log}).admit
+// SameQueueDatabase returns an Identity that accepts only the first database that it sees or is told to expect, and copies of it.
+// If the spool has messages, that must be the database that they were pushed for. spoolDir may be empty.
+func SameQueueDatabase(log *slog.Logger, spoolDir string) *Identity {
+	return &Identity{set: migrations.Broker, spoolDir: spoolDir, log: log}
+}
+
+// ID returns the id of the accepted database, or "" if there is none yet.
+func (c *Identity) ID() string {
+	id, _ := c.id.Load().(string)
+	return id
+}
+
+// Expect reports whether the process uses the database with this id. If it has reached none yet, it will accept only that one,
+// so that the pushes which it spools meanwhile cannot end up in another.
+func (c *Identity) Expect(id string) bool {
+	if own := c.ID(); own != "" {
+		return own == id
+	}
+	return c.accept(id) == nil
 }
 
 // SameControlDatabase is SameQueueDatabase for the control database. It includes RefuseQueen, records the epoch, and ends with
 // the checks in then that are not nil.
 func SameControlDatabase(then ...func(context.Context, *pgconn.PgConn) error) func(context.Context, *pgconn.PgConn) error {
-	return admitAll(RefuseQueen(migrations.Gateway), (&identityCheck{set: migrations.Gateway}).admit, beginControlEpoch, admitAll(then...))
+	return admitAll(RefuseQueen(migrations.Gateway), (&Identity{set: migrations.Gateway}).Admit, beginControlEpoch, admitAll(then...))
 }
 
 // admitAll runs the checks that are not nil, until one fails.
@@ -68,7 +84,8 @@ func admitAll(checks ...func(context.Context, *pgconn.PgConn) error) func(contex
 	}
 }
 
-func (c *identityCheck) admit(ctx context.Context, conn *pgconn.PgConn) error {
+// Admit is for pg.Config.Admit.
+func (c *Identity) Admit(ctx context.Context, conn *pgconn.PgConn) error {
 	results, err := conn.Exec(ctx, fmt.Sprintf(identityQuery, c.set)).ReadAll()
 	switch {
 	case pg.State(err) == "42501": // a gateway's role need not be able to read the table; migrations.Check refuses such a broker
@@ -81,11 +98,11 @@ func (c *identityCheck) admit(ctx context.Context, conn *pgconn.PgConn) error {
 	return c.accept(string(results[0].Rows[0][0]))
 }
 
-func (c *identityCheck) accept(id string) error {
+func (c *Identity) accept(id string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.id != "" && c.id != id {
-		return fmt.Errorf("%w: its id is %s, want %s; if you replaced the database on purpose, restart this process", errOtherDatabase, id, c.id)
+	if own := c.ID(); own != "" && own != id {
+		return fmt.Errorf("%w: its id is %s, want %s; if you replaced the database on purpose, restart this process", errOtherDatabase, id, own)
 	}
 	if c.spoolDir != "" {
 		if err := c.bindSpool(id); err != nil {
@@ -93,13 +110,13 @@ func (c *identityCheck) accept(id string) error {
 		}
 	}
 	if id != noIdentity {
-		c.id = id
+		c.id.Store(id)
 	}
 	return nil
 }
 
 // bindSpool saves id in the spool folder. It fails if the spool has messages for another database.
-func (c *identityCheck) bindSpool(id string) error {
+func (c *Identity) bindSpool(id string) error {
 	path := filepath.Join(c.spoolDir, identityFile)
 	text, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -109,7 +126,7 @@ func (c *identityCheck) bindSpool(id string) error {
 	if saved == id {
 		return nil
 	}
-	if saved != "" && c.id == "" {
+	if saved != "" && c.ID() == "" {
 		if waiting, err := spool.HasFiles(c.spoolDir); err != nil {
 			return fmt.Errorf("list the spool: %w", err)
 		} else if waiting {

@@ -28,7 +28,7 @@ func admitAt(t *testing.T, dsn string, admit func(context.Context, *pgconn.PgCon
 func TestAProcessStaysWithItsDatabaseAndCopiesOfIt(t *testing.T) {
 	t.Parallel()
 	for set, admit := range map[migrations.Set]func(context.Context, *pgconn.PgConn) error{
-		migrations.Broker: SameQueueDatabase(slog.New(slog.DiscardHandler), ""), migrations.Gateway: SameControlDatabase(),
+		migrations.Broker: SameQueueDatabase(slog.New(slog.DiscardHandler), "").Admit, migrations.Gateway: SameControlDatabase(),
 	} {
 		own, clone, other := pgtest.DSN(t, set), pgtest.DSN(t, set), pgtest.DSN(t)
 		if err := errors.Join(admitAt(t, other, admit), admitAt(t, own, admit)); err != nil {
@@ -55,7 +55,7 @@ func TestABackupOfAnOlderReleaseKeepsItsID(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	admit := SameQueueDatabase(slog.New(slog.DiscardHandler), "")
+	admit := SameQueueDatabase(slog.New(slog.DiscardHandler), "").Admit
 	for range 2 {
 		dsn := pgtest.DSN(t)
 		conn, err := pgconn.Connect(t.Context(), dsn)
@@ -71,7 +71,7 @@ func TestABackupOfAnOlderReleaseKeepsItsID(t *testing.T) {
 
 func TestAnUnwritableIDFileDoesNotRefuseTheDatabase(t *testing.T) {
 	t.Parallel()
-	c := &identityCheck{spoolDir: t.TempDir(), log: slog.New(slog.DiscardHandler)}
+	c := &Identity{spoolDir: t.TempDir(), log: slog.New(slog.DiscardHandler)}
 	if err := errors.Join(os.Mkdir(filepath.Join(c.spoolDir, identityFile), 0o700), c.accept("a")); err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/databaseid"
 	"github.com/queengate/queengate/internal/dnscache"
 	"github.com/queengate/queengate/internal/lineage"
 	"github.com/queengate/queengate/wire"
@@ -37,6 +38,8 @@ type Cell struct {
 	Slug    string
 	Brokers []*Broker
 	Lineage func() string // returns wire.CellClaims.Lineage; set it before the first call
+
+	DatabaseID string // for wire.CellClaims.Database; set it before the first call
 }
 
 // Broker is one address of a cell.
@@ -140,19 +143,32 @@ func (b *Broker) Call(ctx context.Context, tenant uuid.UUID, method, path string
 
 // Announce presents the lineage to the broker, and returns its verdict.
 func (b *Broker) Announce(ctx context.Context, reason lineage.Reason) lineage.Verdict {
+	return lineage.Verdict(b.livez(ctx, reason).Get(lineage.Header))
+}
+
+// DatabaseID returns the id of the broker's database, and whether the broker has responded. The id is empty if the broker has not
+// reached a database, or is too old to say.
+func (b *Broker) DatabaseID(ctx context.Context) (id string, responded bool) {
+	header := b.livez(ctx, lineage.Running)
+	return header.Get(databaseid.Header), header != nil
+}
+
+// livez returns the response's headers, or nil if there is no response.
+func (b *Broker) livez(ctx context.Context, reason lineage.Reason) http.Header {
 	resp, err := b.send(ctx, uuid.Nil, http.MethodGet, "/livez", nil, reason)
 	if err != nil {
-		return lineage.Unknown
+		return nil
 	}
 	defer resp.Body.Close()
 	_, _ = io.Copy(io.Discard, resp.Body) // so that the connection is reused
-	return lineage.Verdict(resp.Header.Get(lineage.Header))
+	return resp.Header
 }
 
 func (b *Broker) send(ctx context.Context, tenant uuid.UUID, method, path string, body []byte, reason lineage.Reason) (*http.Response, error) {
 	now := time.Now()
 	token, err := wire.SignCell(b.key, b.cell.Slug, wire.CellClaims{
 		Subject: "operator", Access: wire.AccessInternal, Tenant: tenant, Expires: now.Add(5 * time.Minute), Lineage: b.cell.Lineage(),
+		Database: b.cell.DatabaseID,
 	}, now)
 	if err != nil {
 		return nil, err

@@ -137,11 +137,13 @@ CREATE TABLE queengate.cells (
     created_at timestamp with time zone NOT NULL DEFAULT now(),
     capacity_msgs_per_sec double precision NOT NULL DEFAULT 10000,
     capacity_bytes bigint,
+    database_id text,
     PRIMARY KEY (slug),
     CHECK (base_url ~ '^(dns[+])?https?://[^/?#,[:space:][:cntrl:]]+(,(dns[+])?https?://[^/?#,[:space:][:cntrl:]]+)*$'::text),
     CHECK (capacity_bytes > 0),
     CHECK (capacity_msgs_per_sec >= 1::double precision AND capacity_msgs_per_sec <= '1000000000'::numeric::double precision),
     CHECK (class = ANY (ARRAY['shared'::text, 'dedicated'::text])),
+    CHECK (database_id ~ '^[0-9]{8}-[0-9]{6}-[0-9]{6}$'::text),
     CHECK (status = ANY (ARRAY['active'::text, 'draining'::text, 'dead'::text]))
 );
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.cells FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();

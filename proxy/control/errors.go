@@ -69,12 +69,13 @@ func refusal(field string, err error) error {
 
 // constraintRules explains the checks that only the database makes.
 var constraintRules = map[string]string{
-	"slug_check":             "expected " + slugRule,
-	"label_check":            "expected " + labelRule,
-	"email_check":            "expected an email address",
-	"cells_base_url_check":   "expected [dns+]http://host:port without a path; separate several with commas",
-	"issuers_issuer_check":   "expected an http or https URL of at most 512 characters, without a query",
-	"issuers_jwks_url_check": "expected an http or https URL of at most 512 characters",
+	"slug_check":              "expected " + slugRule,
+	"label_check":             "expected " + labelRule,
+	"email_check":             "expected an email address",
+	"cells_database_id_check": "expected the id that a broker reports, such as 20261102-091407-532871",
+	"cells_base_url_check":    "expected [dns+]http://host:port without a path; separate several with commas",
+	"issuers_issuer_check":    "expected an http or https URL of at most 512 characters, without a query",
+	"issuers_jwks_url_check":  "expected an http or https URL of at most 512 characters",
 }
 
 func (a *API) writeError(w http.ResponseWriter, r *http.Request, err error) {

@@ -178,13 +178,16 @@ var mayImport = map[string][]string{
 	},
 	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
 
-	"mesh":           {"internal/textfile"},
-	"tls":            {"internal/controlplane/certstore", "internal/datadir", "internal/dns01", "internal/textfile"},
-	"dashboard":      {"internal/webfiles"},
-	"migrations":     {},
-	"cmd/queengate":  {"..."},
-	"engine":         {"broker", "client", "internal/cell", "internal/pg"},
-	"internal/cell":  {"broker", "broker/store", "internal/datadir", "internal/epoch", "internal/pg", "internal/spool", "migrations"},
+	"mesh":          {"internal/textfile"},
+	"tls":           {"internal/controlplane/certstore", "internal/datadir", "internal/dns01", "internal/textfile"},
+	"dashboard":     {"internal/webfiles"},
+	"migrations":    {},
+	"cmd/queengate": {"..."},
+	"engine":        {"broker", "client", "internal/cell", "internal/pg"},
+	"internal/cell": {
+		"broker", "broker/seal", "broker/segment", "broker/store", "internal/datadir", "internal/epoch", "internal/pg", "internal/spool",
+		"migrations",
+	},
 	"cmd/queenctl":   {"cmd/queenctl/...", "client/...", "wire", "internal/controlplane/billing/money", "internal/datadir", "internal/keyrules", "internal/parse", "internal/textfile", "internal/version"},
 	"client/control": {"wire"},
 	// Tests only: they hold the files for operators against the program.
@@ -241,30 +244,35 @@ var mayImport = map[string][]string{
 	"internal/mailer":                     {"internal/parse"},
 	"internal/testkit/dnstest":            {"internal/dnsname", "internal/testkit", "internal/rfc2136"},
 	"internal/dnscache":                   {},
+	"internal/databaseid":                 {},
 	"internal/lineage":                    {},
 	"internal/controlplane/presence":      {"internal/cellclient", "internal/datadir", "internal/pg", "plans"},
-	"internal/controlplane/rehearsal":     {"broker", "broker/seal", "broker/segment", "broker/store", "internal/controlplane/reconcile", "internal/keyring", "internal/pg", "wire"},
-	"internal/dbfault":                    {},
-	"internal/dnsname":                    {},
-	"internal/rfc2136":                    {},
-	"internal/dns01":                      {"internal/rfc2136"},
-	"internal/datadir":                    {"internal/textfile"},
-	"internal/embedpg":                    {"internal/datadir"},
-	"internal/tracing":                    {"internal/fair"},
-	"internal/netconn":                    {"wire", "internal/netconn/rawio"},
-	"internal/netconn/rawio":              {},
-	"internal/multiplex":                  {},
-	"internal/httpkit":                    {"wire", "internal/netconn", "internal/obs", "internal/tracing"},
-	"internal/pg":                         {"wire", "internal/netconn/rawio", "internal/datadir", "internal/parse"},
-	"internal/testkit/redistest":          {"internal/testkit"},
-	"internal/testkit/pgtest":             {"migrations", "internal/pg", "internal/embedpg", "internal/testkit"},
-	"internal/controlplane/reconcile":     {"internal/epoch", "internal/kafkawire", "wire", "internal/controlplane/presence", "internal/cellclient", "internal/movewire"},
-	"internal/cellclient":                 {"wire"},
-	"internal/controlplane/clone":         {"broker/seal", "broker/segment", "internal/movewire"},
-	"internal/controlplane/exportcheck":   {"broker/seal", "broker/segment", "internal/movewire"},
-	"internal/controlplane/move":          {"internal/pg", "internal/controlplane/presence", "internal/cellclient", "internal/movewire", "plans", "wire"},
-	"internal/movewire":                   {},
-	"internal/usagewire":                  {},
+	"internal/controlplane/rehearsal": {
+		"broker", "broker/seal", "broker/segment", "broker/store", "internal/controlplane/reconcile", "internal/controlplane/secrets",
+		"internal/keyring", "internal/pg", "wire",
+	},
+	"internal/controlplane/secrets":     {"internal/keyring", "internal/pg"},
+	"internal/dbfault":                  {},
+	"internal/dnsname":                  {},
+	"internal/rfc2136":                  {},
+	"internal/dns01":                    {"internal/rfc2136"},
+	"internal/datadir":                  {"internal/textfile"},
+	"internal/embedpg":                  {"internal/datadir"},
+	"internal/tracing":                  {"internal/fair"},
+	"internal/netconn":                  {"wire", "internal/netconn/rawio"},
+	"internal/netconn/rawio":            {},
+	"internal/multiplex":                {},
+	"internal/httpkit":                  {"wire", "internal/netconn", "internal/obs", "internal/tracing"},
+	"internal/pg":                       {"wire", "internal/netconn/rawio", "internal/datadir", "internal/parse"},
+	"internal/testkit/redistest":        {"internal/testkit"},
+	"internal/testkit/pgtest":           {"migrations", "internal/pg", "internal/embedpg", "internal/testkit"},
+	"internal/controlplane/reconcile":   {"internal/epoch", "internal/kafkawire", "wire", "internal/controlplane/presence", "internal/cellclient", "internal/movewire"},
+	"internal/cellclient":               {"wire"},
+	"internal/controlplane/clone":       {"broker/seal", "broker/segment", "internal/movewire"},
+	"internal/controlplane/exportcheck": {"broker/seal", "broker/segment", "internal/movewire"},
+	"internal/controlplane/move":        {"internal/pg", "internal/controlplane/presence", "internal/cellclient", "internal/movewire", "plans", "wire"},
+	"internal/movewire":                 {},
+	"internal/usagewire":                {},
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/controlplane/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},
 	// These start and measure the whole system; no other package may import them.
@@ -292,7 +300,9 @@ var mayImport = map[string][]string{
 }
 
 // basics may be imported by every package of the server. They import nothing of this module.
-var basics = []string{"internal/dbfault", "internal/dnscache", "internal/lineage", "internal/metric", "internal/poison", "internal/wait"}
+var basics = []string{
+	"internal/databaseid", "internal/dbfault", "internal/dnscache", "internal/lineage", "internal/metric", "internal/poison", "internal/wait",
+}
 
 // walls are the arrows that must not exist even by a detour, with their reasons.
 var walls = []struct {
@@ -398,6 +408,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
 		"broker/internal/copyguard", "broker/internal/dedupindex", "internal/controlplane/presence", "internal/controlplane/rehearsal",
+		"internal/controlplane/secrets",
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/controlplane/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "broker/internal/browse", "broker/internal/changefeed", "broker/internal/timers", "broker/internal/manage", "broker/internal/jobactions", "broker/internal/kafka", "plans", "tls", "internal/controlplane/certstore", "internal/controlplane/mail", "internal/controlplane/monitor", "internal/controlplane/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 		"internal/controlplane/audit", "internal/controlplane/billing", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/controlplane/reconcile", "internal/controlplane/move", "internal/controlplane/schedule",

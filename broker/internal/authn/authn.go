@@ -36,6 +36,8 @@ type Config struct {
 	JWT           *JWT                         // nil: client tokens are not accepted
 	DefaultTenant uuid.UUID                    // the tenant of every request without Tenancy
 
+	// CheckDatabase refuses a token that names another database; optional.
+	CheckDatabase func(id string) error
 	// CheckLineage refuses the token of another control database; optional.
 	CheckLineage func(lineage string, push bool) error
 }
@@ -106,6 +108,11 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	if r.Tenant && stated != claims.Tenant {
 		return Identity{}, wire.Errorf(wire.TenantAmbiguous, "the tenant header and the token name different tenants")
 	}
+	if check := v.cfg.CheckDatabase; check != nil {
+		if err := check(claims.Database); err != nil {
+			return Identity{}, err
+		}
+	}
 	if check := v.cfg.CheckLineage; check != nil {
 		if err := check(claims.Lineage, r.Op == wire.OpPush); err != nil {
 			return Identity{}, err
@@ -117,10 +124,10 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	}, nil
 }
 
-// Lineage returns the lineage in a request's gateway token, or "" without a valid one.
-func (v *Verifier) Lineage(h *fasthttp.RequestHeader, now time.Time) string {
-	claims, _ := v.token(h, now) // empty after an error
-	return claims.Lineage
+// GatewayClaims returns the claims of a request's gateway token, and whether it has a valid one.
+func (v *Verifier) GatewayClaims(h *fasthttp.RequestHeader, now time.Time) (wire.CellClaims, bool) {
+	claims, err := v.token(h, now)
+	return claims, err == nil
 }
 
 // capsOf returns the plan limits that a token carries.

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -38,6 +39,9 @@ type Request struct {
 	PasswordHash string // bcrypt; "" leaves an account that cannot log in yet
 	Env          string // environment in the keys' text; "" means live
 	Keys         []KeySpec
+
+	// ReplaceBrokers lets BaseURL change an existing cell, which is otherwise an error.
+	ReplaceBrokers bool
 }
 
 // KeySpec names a key and what it may do.
@@ -77,7 +81,6 @@ type Result struct {
 	CanLogin     bool      // the administrator has a password or an identity
 	Keys         []Key     // minted by this run, in the order asked for
 	Warning      string    // set if something was created and the cell is oversold
-	ReplacedURL  string    // the cell's earlier BaseURL, if this run has changed it
 }
 
 const (
@@ -131,7 +134,7 @@ func Bootstrap(ctx context.Context, pool *pgxpool.Pool, r Request) (Result, erro
 		if _, err := tx.Exec(ctx, "SELECT queengate.lock_changes(), queengate.act_as('system', 'bootstrap')"); err != nil {
 			return err
 		}
-		if err := ensureCell(ctx, tx, r.Cell, r.BaseURL, &result); err != nil {
+		if err := ensureCell(ctx, tx, &r); err != nil {
 			return err
 		}
 		if err := ensureTenant(ctx, tx, &r, &result); err != nil {
@@ -153,23 +156,31 @@ func Bootstrap(ctx context.Context, pool *pgxpool.Pool, r Request) (Result, erro
 	return result, nil
 }
 
-func ensureCell(ctx context.Context, tx pgx.Tx, slug, baseURL string, result *Result) error {
+func ensureCell(ctx context.Context, tx pgx.Tx, r *Request) error {
 	var have string
-	err := tx.QueryRow(ctx, "SELECT base_url FROM queengate.cells WHERE slug = $1", slug).Scan(&have)
+	err := tx.QueryRow(ctx, "SELECT base_url FROM queengate.cells WHERE slug = $1", r.Cell).Scan(&have)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
-		if baseURL == "" {
-			return fmt.Errorf("cell %s does not exist, and no base url says how to reach it", slug)
+		if r.BaseURL == "" {
+			return fmt.Errorf("cell %s does not exist, and no base url says how to reach it", r.Cell)
 		}
-		_, err = tx.Exec(ctx, "SELECT queengate.create_cell($1, $2)", slug, baseURL)
-	case err == nil && baseURL != "" && baseURL != have:
-		result.ReplacedURL = have
-		_, err = tx.Exec(ctx, "SELECT queengate.set_cell($1, $2)", slug, baseURL)
+		_, err = tx.Exec(ctx, "SELECT queengate.create_cell($1, $2)", r.Cell, r.BaseURL)
+	case err != nil, r.BaseURL == "", slices.Equal(brokerSet(r.BaseURL), brokerSet(have)):
+	case r.ReplaceBrokers:
+		_, err = tx.Exec(ctx, "SELECT queengate.set_cell($1, $2)", r.Cell, r.BaseURL)
+	default:
+		return fmt.Errorf("cell %s already has the brokers %s; omit --base-url, or change them with `queenctl cells update %s --brokers %s`",
+			r.Cell, have, r.Cell, r.BaseURL)
 	}
 	if err != nil {
-		return fmt.Errorf("cell %s: %w", slug, err)
+		return fmt.Errorf("cell %s: %w", r.Cell, err)
 	}
 	return nil
+}
+
+// brokerSet returns the addresses of a base URL, sorted and without repeats.
+func brokerSet(baseURL string) []string {
+	return slices.Compact(slices.Sorted(strings.SplitSeq(baseURL, ",")))
 }
 
 func ensureTenant(ctx context.Context, tx pgx.Tx, r *Request, result *Result) error {

@@ -128,6 +128,10 @@ func TestBootstrapIsIdempotent(t *testing.T) {
 	}
 	moved := request()
 	moved.BaseURL, moved.PasswordHash = "http://127.0.0.1:7000,http://127.0.0.1:7001", "$2a$12$0123456789012345678901"
+	if _, err := Bootstrap(t.Context(), pool, moved); err == nil || snapshot(t, pool).Cell("local").BaseURL == moved.BaseURL {
+		t.Fatalf("a run with other brokers: %v, want a refusal", err)
+	}
+	moved.ReplaceBrokers = true
 	third, err := Bootstrap(t.Context(), pool, moved)
 	if err != nil {
 		t.Fatal(err)
@@ -137,6 +141,11 @@ func TestBootstrapIsIdempotent(t *testing.T) {
 	}
 	if got := snapshot(t, pool).Cell("local").BaseURL; got != moved.BaseURL {
 		t.Errorf("the cell is still at %s", got)
+	}
+	reordered := request()
+	reordered.BaseURL = "http://127.0.0.1:7001,http://127.0.0.1:7000"
+	if _, err := Bootstrap(t.Context(), pool, reordered); err != nil {
+		t.Errorf("the same brokers in another order: %v", err)
 	}
 }
 

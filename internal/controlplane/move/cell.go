@@ -58,8 +58,12 @@ func (m *Mover) openCell(ctx context.Context, slug string, tenant uuid.UUID) (*c
 		return nil, fmt.Errorf("cell %s: %w", slug, err)
 	}
 	if m.Lineage != nil {
+		err = presence.NameDatabase(ctx, m.Pool, c)
 		c.Lineage = m.Lineage
-	} else if err := presence.Introduce(ctx, m.Pool, c, false); err != nil {
+	} else {
+		err = presence.Introduce(ctx, m.Pool, c, false)
+	}
+	if err != nil {
 		c.Close()
 		return nil, fmt.Errorf("cell %s: %w", slug, err)
 	}

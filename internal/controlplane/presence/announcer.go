@@ -30,7 +30,6 @@ const (
 	heartbeatInterval = 2 * time.Second
 	heartbeatTimeout  = 10 * time.Second
 	resolveInterval   = 10 * time.Second
-	refusalMemory     = 45 * time.Second
 	// refusalsToStop is the number of rounds in a row in which a running gateway must be refused, and accepted nowhere.
 	refusalsToStop = 5
 )
@@ -48,6 +47,11 @@ type Options struct {
 	HeartbeatFile string // keeps the last heartbeat while the gateway is stopped; optional
 
 	InProcess map[string]func() (net.Conn, error) // see cellclient.Cell.DialInProcess
+}
+
+// addresses returns a cell's brokers, separated by commas.
+func (o *Options) addresses(cell *plans.Cell) string {
+	return cmp.Or(strings.Join(o.Brokers[cell.Slug], ","), cell.BaseURL)
 }
 
 // Announcer presents a gateway's lineage to every broker once a second, so that even an idle gateway keeps its cells. It is
@@ -119,20 +123,19 @@ func (a *Announcer) Run(ctx context.Context) error {
 }
 
 // awaitCells returns when the gateway may start or ctx ends, and reports whether a cell has said lineage.Moved. An unreachable cell
-// causes no delay, unless it has refused the database within refusalMemory: a restart of production's broker must not release the copy.
+// causes no delay, unless it has refused the database: an outage of production's brokers must not release the copy.
 func (a *Announcer) awaitCells(ctx context.Context) (moved bool) {
 	var refusedBy string
-	var refusedAt time.Time
-	for now := range wait.NowAndEvery(ctx, announceInterval) {
+	for range wait.NowAndEvery(ctx, announceInterval) {
 		var obstacle error
 		switch got := a.round(ctx, lineage.Starting); {
 		case ctx.Err() != nil:
 			return false
 		case got[lineage.Copy] != "", got.refused() && got[lineage.Accepted] == "":
-			refusedBy, refusedAt, obstacle = got.refusingCell(), now, got.refusal()
+			refusedBy, obstacle = got.refusingCell(), got.refusal()
 		case got[lineage.Waiting] != "":
 			obstacle = fmt.Errorf("cell %s: %w", got[lineage.Waiting], errWaiting)
-		case now.Sub(refusedAt) < refusalMemory && a.cells[refusedBy] != nil && announce(ctx, lineage.Running, a.cells[refusedBy].Cell)[lineage.Accepted] == "":
+		case a.cells[refusedBy] != nil && announce(ctx, lineage.Running, a.cells[refusedBy].Cell)[lineage.Accepted] == "":
 			continue
 		default:
 			return got[lineage.Moved] != ""
@@ -208,9 +211,12 @@ func (a *Announcer) updateCells(ctx context.Context, running bool) {
 		open.dead = dead
 		a.cells[c.Slug] = open
 		keep = append(keep, c.Slug)
-		addresses := cmp.Or(strings.Join(a.opts.Brokers[c.Slug], ","), c.BaseURL)
+		if open.Cell != nil {
+			open.DatabaseID = c.DatabaseID
+		}
+		addresses := a.opts.addresses(c)
 		if addresses != open.addresses || strings.Contains(addresses, "dns+") && time.Since(open.resolved) >= resolveInterval {
-			resolving.Go(func() { a.resolve(ctx, open, c.Slug, addresses) })
+			resolving.Go(func() { a.resolve(ctx, open, c, addresses) })
 		}
 	}
 	resolving.Wait()
@@ -222,13 +228,14 @@ func hasClusters(snap *plans.Snapshot, cell string) bool {
 }
 
 // resolve keeps the known brokers if DNS fails, which the gateway's broker pools report.
-func (a *Announcer) resolve(ctx context.Context, open *openCell, slug, addresses string) {
+func (a *Announcer) resolve(ctx context.Context, open *openCell, cell *plans.Cell, addresses string) {
 	ctx, cancel := context.WithTimeout(ctx, announceInterval)
 	defer cancel()
 	open.addresses, open.resolved = addresses, time.Now()
-	if next, err := cellclient.Open(ctx, slug, a.opts.Key, strings.Split(addresses, ",")); err == nil {
+	if next, err := cellclient.Open(ctx, cell.Slug, a.opts.Key, strings.Split(addresses, ",")); err == nil {
 		open.close()
 		next.DialInProcess(a.opts.InProcess)
+		next.DatabaseID = cell.DatabaseID
 		open.Cell, next.Lineage = next, a.opts.Tracker.latest
 	}
 }

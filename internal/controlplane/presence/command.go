@@ -21,14 +21,17 @@ const (
 )
 
 var (
-	errRefused = errors.New(lineage.Refusal + "; if the control database has moved here, run `queengate reconcile --take-over`")
+	errRefused = errors.New(lineage.Refusal)
 	errInUse   = errors.New("cannot take the cell over: make the control database that it serves read-only, or stop that database's gateways")
 )
 
-// Introduce makes a command's calls to a cell carry the lineage of its control database. It waits while the cell does, and
-// fails if any broker refuses. With takeOver, the cell switches to this database unless gateways still write to the one that
-// it serves.
+// Introduce makes a command's calls to a cell carry the lineage of its control database, and the id of the cell's database. It
+// waits while the cell does, and fails if any broker refuses. With takeOver, the cell switches to this control database unless
+// gateways still write to the one that it serves.
 func Introduce(ctx context.Context, control *pgxpool.Pool, cell *cellclient.Cell, takeOver bool) error {
+	if err := NameDatabase(ctx, control, cell); err != nil {
+		return err
+	}
 	conn, err := pg.Wrap(control).Acquire(ctx)
 	if err != nil {
 		return err

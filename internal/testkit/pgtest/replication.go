@@ -1,6 +1,11 @@
 package pgtest
 
-import "strconv"
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+)
 
 // Standby makes a copy of the running server that follows it.
 func (s *Server) Standby(settings ...string) *Server {
@@ -74,4 +79,18 @@ func (s *Server) AwaitReplay(primary *Server) {
 func (s *Server) AwaitDetached() {
 	s.t.Helper()
 	s.await("SELECT (count(*) = 0)::text FROM pg_stat_wal_receiver")
+}
+
+// Upgrade replaces the server's cluster with pg_upgrade, as a major upgrade does. That changes the system identifier and begins
+// timeline 1 again. The version and the address stay.
+func (s *Server) Upgrade() {
+	s.t.Helper()
+	s.end(syscall.SIGINT)
+	old := s.dir + ".old"
+	s.check(os.Rename(s.dir, old))
+	s.check(s.initdb("--data-checksums"))
+	s.configure(common)
+	programs := filepath.Dir(s.command("pg_upgrade").Path)
+	s.run("pg_upgrade", "-b", programs, "-d", old, "-D", s.dir, "-U", "postgres", "-s", s.work, "--no-sync")
+	s.Start()
 }

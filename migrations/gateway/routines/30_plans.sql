@@ -158,6 +158,29 @@ BEGIN
 END
 $$;
 
+-- set_cell_database sets the id of the database that a cell's brokers must use. With p_first it keeps an id that is already set.
+CREATE OR REPLACE FUNCTION queengate.set_cell_database(p_slug text, p_id text, p_first boolean DEFAULT false) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_old text;
+BEGIN
+    PERFORM queengate.lock_changes();
+    SELECT database_id INTO v_old FROM queengate.cells WHERE slug = p_slug;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'unknown cell %', p_slug USING ERRCODE = 'no_data_found';
+    ELSIF p_first AND v_old IS NOT NULL THEN
+        RETURN;
+    END IF;
+    UPDATE queengate.cells SET database_id = p_id WHERE slug = p_slug;
+    IF NOT p_first THEN
+        PERFORM queengate.audit(NULL, NULL, 'cell_changed', p_slug, jsonb_build_object(
+            'from', jsonb_build_object('database_id', v_old), 'to', jsonb_build_object('database_id', p_id)));
+    END IF;
+END
+$$;
+
 -- delete_plan deletes a plan that no cluster uses.
 CREATE OR REPLACE FUNCTION queengate.delete_plan(p_code text) RETURNS void
 LANGUAGE plpgsql

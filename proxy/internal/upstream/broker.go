@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/databaseid"
 	"github.com/queengate/queengate/internal/lineage"
 	"github.com/queengate/queengate/internal/multiplex"
 )
@@ -157,10 +158,11 @@ func (b *Broker) recordResponse(resp *Response) {
 	}
 }
 
-// rejectionCause explains a 401. A broker names a mismatch of broker.cell or of the control database itself.
+// rejectionCause explains a 401. A broker names a mismatch of broker.cell, of its database or of the control database itself.
 func (b *Broker) rejectionCause(resp *Response) string {
 	var body struct{ Error string }
-	if json.Unmarshal(resp.Peek(), &body) == nil && (strings.Contains(body.Error, "broker.cell") || body.Error == lineage.Refusal) {
+	_ = json.Unmarshal(resp.Peek(), &body) // any other body names no cause
+	if strings.Contains(body.Error, "broker.cell") || databaseid.IsRefusal(body.Error) || lineage.IsRefusal(body.Error) {
 		return body.Error
 	}
 	return fmt.Sprintf("check that broker.cell_keys has the gateway's public key, that broker.cell is %q, and that the clocks agree", b.Pool.Cell)

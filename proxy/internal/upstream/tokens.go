@@ -25,10 +25,11 @@ const (
 
 // Token is a signed cell token, formatted as request headers.
 type Token struct {
-	cluster *plans.Cluster
-	Headers []byte // "Authorization: …\r\nX-Queen-Tenant: …\r\n"
-	renew   time.Time
-	lineage string
+	cluster  *plans.Cluster
+	Headers  []byte // "Authorization: …\r\nX-Queen-Tenant: …\r\n"
+	renew    time.Time
+	lineage  string
+	database string
 }
 
 type tokenKey struct {
@@ -42,6 +43,8 @@ type tokenKey struct {
 type Tokens struct {
 	// Lineage returns wire.CellClaims.Lineage. Set it before the first Get.
 	Lineage func() string
+	// Database returns wire.CellClaims.Database for a cell. Set it before the first Get.
+	Database func(cell string) string
 
 	key ed25519.PrivateKey
 
@@ -61,7 +64,10 @@ const (
 
 // NewTokens returns a cache of tokens signed with key.
 func NewTokens(key ed25519.PrivateKey) *Tokens {
-	return &Tokens{Lineage: func() string { return "" }, key: key, byKey: fair.NewMap[uuid.UUID, tokenKey, *Token](maxTokens, 0)}
+	return &Tokens{
+		Lineage: func() string { return "" }, Database: func(string) string { return "" },
+		key: key, byKey: fair.NewMap[uuid.UUID, tokenKey, *Token](maxTokens, 0),
+	}
 }
 
 // Get returns a token for the cluster's tenant and limits, the subject and the access level. A plan change creates a new
@@ -72,8 +78,9 @@ func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withh
 	cached := t.byKey.Get(key)
 	t.mu.RUnlock()
 	lineage := t.Lineage()
+	database := t.Database(c.Cell)
 	if cached != nil {
-		if tok := *cached; tok.cluster == c && tok.lineage == lineage && now.Before(tok.renew) {
+		if tok := *cached; tok.cluster == c && tok.lineage == lineage && tok.database == database && now.Before(tok.renew) {
 			return tok, nil
 		}
 	}
@@ -82,6 +89,7 @@ func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withh
 		RequestsPerSecond: c.Limits.RequestsPerSecond, // whatever its mode: it is the tenant's weight
 		Grants:            c.Grants(),
 		Lineage:           lineage,
+		Database:          database,
 	}
 	if c.Limits.Mode(plans.LimitQueues) == plans.Enforce {
 		claims.MaxQueues = c.Limits.MaxQueues
@@ -99,7 +107,7 @@ func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withh
 		return nil, fmt.Errorf("sign for cell %s: %w", c.Cell, err)
 	}
 	lines := fmt.Appendf(nil, "Authorization: Bearer %s\r\n%s: %s\r\n", signed, wire.HeaderTenant, c.BrokerTenant)
-	tok := &Token{cluster: c, Headers: lines, renew: now.Add(tokenRenew), lineage: lineage}
+	tok := &Token{cluster: c, Headers: lines, renew: now.Add(tokenRenew), lineage: lineage, database: database}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byKey.Len() >= sweepTokens && now.Sub(t.swept) >= sweepInterval {

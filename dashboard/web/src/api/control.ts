@@ -170,6 +170,7 @@ export interface Job {
 export interface Cell {
   slug: string;
   base_url: string;
+  database_id?: string;
   class: string;
   region?: string;
   status: string;

@@ -22,7 +22,10 @@ const statuses: [Tone, string[]][] = [
   ['info', ['processing', 'running', 'replayed', 'shadow']],
   ['warn', ['behind', 'retrying', 'grace', 'draining', 'push_blocked', 'export_only', 'degraded', 'paused', 'ejected']],
   ['bad', ['stopped', 'blocked', 'failing']],
-  ['bad', ['dead', 'dead_letter', 'failed', 'suspended', 'deleting', 'down', 'database_down', 'key_rejected']],
+  [
+    'bad',
+    ['dead', 'dead_letter', 'failed', 'suspended', 'deleting', 'down', 'database_down', 'key_rejected', 'wrong_database'],
+  ],
 ];
 
 export function Status({ of }: { of: string }) {

@@ -75,7 +75,7 @@ function Health({ cell }: { cell: string }) {
     );
   if (!data) return <span class="muted">Checking…</span>;
   const ready = data.items.filter((b) => b.state === 'ready').length;
-  const problem = data.items.find((b) => b.state === 'database_down')?.error;
+  const problem = data.items.find((b) => ['database_down', 'wrong_database'].includes(b.state))?.error;
   const spooled = sum(data.items, (b) => b.spool_pending ?? 0);
   return (
     <>
@@ -169,6 +169,7 @@ export function CellDetail() {
                 Status: <LiveStatus cell={c} />,
                 Class: sentence(c.class),
                 Region: c.region,
+                'Database id': c.database_id,
               }}
             />
             <Brokers url={`${url}/brokers`} />
