@@ -130,6 +130,10 @@ func (e *Engine) open(ctx context.Context, cfg *Config) (*broker.Broker, error) 
 		return nil, err
 	}
 
+	if err := cell.CheckKeys(ctx, db.Pool, cfg.Broker.Encryption); err != nil {
+		return nil, fmt.Errorf("Broker.Encryption: %w", err)
+	}
+
 	pipe := newPipeListener()
 	transport := &http.Transport{DialContext: pipe.dial, MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute}
 	// An embedded broker does not restart, so a call after Close should not wait for that.

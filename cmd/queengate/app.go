@@ -33,6 +33,7 @@ func commands() []command {
 		{"export", "write a cluster's data to a file", runExport},
 		{"import", "create a cluster from a file that export wrote", runImport},
 		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
+		{"discard-unreadable", "list or discard the data whose encryption key is lost", runDiscard},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
 		{"probe", "check that the gateway or broker with these settings is ready", runProbe},
 		{"exec", "run a command with the settings and secrets of a systemd unit", runExec},
@@ -110,9 +111,9 @@ func status(err error, stderr io.Writer) int {
 func printUsage(w io.Writer) {
 	fmt.Fprint(w, "Queengate, a multi-tenant message-queue service\n\nusage: queengate COMMAND [flags]\n\n")
 	for _, c := range commands() {
-		fmt.Fprintf(w, "  %-14s %s\n", c.name, c.summary)
+		fmt.Fprintf(w, "  %-18s %s\n", c.name, c.summary)
 	}
-	fmt.Fprintf(w, "  %-14s %s\n", "version", "print the version")
+	fmt.Fprintf(w, "  %-18s %s\n", "version", "print the version")
 	fmt.Fprint(w, "\nqueengate COMMAND -h lists the flags; docs/reference/config.md has all settings.\n")
 }
 

@@ -43,6 +43,8 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		log.Warn("the database is unavailable; the broker starts but is not ready", "err", err)
 	} else if err != nil {
 		return fmt.Errorf("postgres.dsn: %w", err)
+	} else {
+		o.databaseReached = true
 	}
 	if o.socket, err = listenSocket(ctx, "broker.socket", c.Broker.Socket); err != nil {
 		return err
@@ -64,6 +66,8 @@ type brokerOptions struct {
 	socket   net.Listener // optional
 	pipes    net.Listener // optional; for the gateway in this process
 	mesh     broker.Mesh  // optional
+
+	databaseReached bool
 }
 
 // addBroker adds a broker and its supporting components to the process.
@@ -74,6 +78,12 @@ func (p *process) addBroker(ctx context.Context, o brokerOptions) error {
 		return usageError{err}
 	}
 	cfg.Keys = o.keys
+	err = p.checkKeysAtStart(ctx, "encryption keys", o.databaseReached, func(ctx context.Context) error {
+		return checkEncryptionKeys(ctx, o.database.Pool, cfg.Encryption)
+	})
+	if err != nil {
+		return err
+	}
 	ln, err := p.listen(ctx, "broker.addr", c.Addr)
 	if err != nil {
 		return err

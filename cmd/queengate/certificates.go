@@ -47,7 +47,7 @@ func (g *gateway) addACME(ctx context.Context, plain, secure net.Listener) error
 	}
 	sources.ACME, err = tls.OpenACME(ctx, g.log.With("part", "tls"), g.options.pool, cfg)
 	if errors.Is(err, certstore.ErrWrongKey) {
-		return fmt.Errorf("acme.storage_keys: %w: restore the previous storage key or cell key (docs/operations/certificates.md)", err)
+		return fmt.Errorf("acme.storage_keys: %w: restore the previous storage key or cell key; %s", err, discardSecretsHint)
 	}
 	if err != nil {
 		return err

@@ -64,11 +64,10 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 		pool.Close()
 		return nil
 	}))
-	acme, err := c.ACMEOptions()
+	storageKeys, err := storageKeys(c, g.options.key)
 	if err != nil {
-		return usageError{err}
+		return err
 	}
-	storageKeys := append(acme.Secrets, secret)
 	issuers, err := c.Gateway.TenantIssuers()
 	if err != nil {
 		return usageError{err}

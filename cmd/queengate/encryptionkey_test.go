@@ -7,6 +7,8 @@ import (
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 )
 
 func TestGeneratedEncryptionKeySurvivesRestartsAndAConfiguredKey(t *testing.T) {
@@ -16,10 +18,11 @@ func TestGeneratedEncryptionKeySurvivesRestartsAndAConfiguredKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dir.Close()
+	queues := pgtest.New(t, migrations.Broker)
 	own := conf.Secret(strings.Repeat("0123", 16))
 	starts := []config.Broker{{}, {}, {EncryptionKey: own}}
 	for i := range starts {
-		if err := ensureEncryptionKey(dir, &starts[i]); err != nil {
+		if err := ensureEncryptionKey(t.Context(), dir, &starts[i], queues); err != nil {
 			t.Fatal(err)
 		}
 	}

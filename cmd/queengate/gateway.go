@@ -122,6 +122,13 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	if err := g.cache.Load(ctx); err != nil {
 		return fmt.Errorf("postgres.control_dsn: %w", err)
 	}
+	state, _ := g.cache.Health(ctx) // the description says whether the snapshot came from the file
+	err = p.checkKeysAtStart(ctx, "storage keys", !strings.HasPrefix(state, "unavailable"), func(ctx context.Context) error {
+		return checkStorageKeys(ctx, p.config, o.pool, o.key)
+	})
+	if err != nil {
+		return err
+	}
 	limiter := g.proxy.Limiter()
 	maps.Copy(p.health, g.proxy.Health())
 	p.health["redis"], p.health["control"] = fleetHealth(limiter), controlHealth(g.cache)

@@ -75,7 +75,7 @@ func TestKeyFilesYieldTheSameKeyInEveryEncoding(t *testing.T) {
 				t.Errorf("storage keys: got %x, %v", acme.Secrets, err)
 			}
 			var fromFolder config.Broker
-			if err := ensureEncryptionKey(dir, &fromFolder); err != nil || fromFolder.EncryptionKey != hexKey {
+			if err := loadEncryptionKey(dir, &fromFolder); err != nil || fromFolder.EncryptionKey != hexKey {
 				t.Errorf("payload key of the data folder: got %q, %v", fromFolder.EncryptionKey.Reveal(), err)
 			}
 

@@ -131,11 +131,11 @@ func (u *up) addComponents(ctx context.Context) error {
 	if err := checkCellDatabase(ctx, control, queues.identity.ID()); err != nil {
 		return err
 	}
-	key, err := u.dir.EnsureCellKey()
+	key, err := ensureCellKey(ctx, c, u.dir, control)
 	if err != nil {
 		return err
 	}
-	if err := ensureEncryptionKey(u.dir, &c.Broker); err != nil {
+	if err := ensureEncryptionKey(ctx, u.dir, &c.Broker, queues.Pool); err != nil {
 		return err
 	}
 	certificates, err := u.certificates()
@@ -146,7 +146,7 @@ func (u *up) addComponents(ctx context.Context) error {
 	pipes := netconn.NewPipeListener()
 	err = u.addBroker(ctx, brokerOptions{
 		log: u.log.With("part", "broker"), keys: map[string]ed25519.PublicKey{wire.KeyID(public): public}, database: queues,
-		socket: u.socket, pipes: pipes,
+		socket: u.socket, pipes: pipes, databaseReached: true,
 	})
 	if err != nil {
 		return err

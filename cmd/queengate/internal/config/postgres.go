@@ -21,7 +21,9 @@ type Database struct {
 // tlsAddressed leaves TLS to the sslmode of the address.
 const tlsAddressed = "address"
 
-var databaseCommands = []string{"up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile", "export", "import"}
+var databaseCommands = []string{
+	"up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile", "export", "import", "discard-unreadable",
+}
 
 func (c *Config) declarePostgres(s *conf.Set) {
 	s.Section("postgres", "Databases.", databaseCommands...)

@@ -1,0 +1,184 @@
+package main
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
+	"github.com/queengate/queengate/internal/cell"
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/controlplane/secrets"
+	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/embedpg"
+)
+
+// discarding is a run of `queengate discard-unreadable`.
+type discarding struct {
+	config    *config.Config
+	out       io.Writer
+	dir       *datadir.Dir // the data folder of `up`; nil with the settings of a broker or gateway
+	confirmed bool
+	found     bool
+}
+
+// runDiscard lists what the configured keys cannot decrypt and, with --yes, discards it.
+func runDiscard(ctx context.Context, in *invocation) (ended error) {
+	d := &discarding{out: in.stdout}
+	var messages, storedSecrets bool
+	var err error
+	d.config, err = in.load(func(fs *flag.FlagSet) {
+		fs.BoolVar(&messages, "messages", false, "check encrypted queues; needs a broker's settings, or --data with the folder of up")
+		fs.BoolVar(&storedSecrets, "secrets", false, "check the control database; needs a gateway's settings, or --data with the folder of up")
+		fs.BoolVar(&d.confirmed, "yes", false, "discard for good what is otherwise only listed")
+	})
+	if err != nil {
+		return err
+	}
+	if !messages && !storedSecrets {
+		return usageError{errors.New("want --messages, --secrets or both")}
+	}
+	if namesFolderOfUp(d.config) {
+		if d.dir, err = datadir.Open(d.config.Data); err != nil {
+			return err
+		}
+		defer d.dir.Close()
+	}
+	if d.dir != nil && d.config.Postgres.DSN == "" {
+		server := embedpg.New(slog.New(slog.DiscardHandler), d.dir)
+		if err := server.Start(ctx); err != nil {
+			return err
+		}
+		defer func() { ended = errors.Join(ended, server.Stop()) }()
+		d.config.Postgres.DSN = conf.Secret(server.DSN())
+	}
+	if messages {
+		if err := d.discardMessages(ctx); err != nil {
+			return err
+		}
+	}
+	if storedSecrets {
+		if err := d.discardSecrets(ctx); err != nil {
+			return err
+		}
+	}
+	switch {
+	case d.confirmed:
+		fmt.Fprintln(d.out, "everything that remains is readable")
+	case d.found:
+		fmt.Fprintln(d.out, "nothing was changed; to discard this for good, add --yes")
+	default:
+		fmt.Fprintln(d.out, "nothing is unreadable; --yes would only create the missing keys of a data folder")
+	}
+	return nil
+}
+
+// namesFolderOfUp tells the data folder of `up` from that of a gateway, even after an incomplete restore.
+func namesFolderOfUp(c *config.Config) bool {
+	if c.Data == "" || c.Gateway.CellKey != "" {
+		return false
+	}
+	for _, name := range []string{credentialsFile, "postgres", "keys"} {
+		if _, err := os.Stat(filepath.Join(c.Data, name)); err == nil {
+			return true
+		}
+	}
+	return false
+}
+
+func (d *discarding) discardMessages(ctx context.Context) error {
+	c := d.config
+	if d.dir != nil {
+		if err := loadEncryptionKey(d.dir, &c.Broker); err != nil {
+			return err
+		}
+	} else if c.Broker.EncryptionKey == "" { // these may be a gateway's settings, for which every message is unreadable
+		return usageError{errors.New("broker.encryption_key is missing: run this with a broker's settings and its new key, or with --data")}
+	}
+	keys, err := c.Broker.Keyring()
+	if err != nil {
+		return usageError{err}
+	}
+	at := c.QueueDatabase()
+	at.AppName = "queengate-discard"
+	queues, err := cell.OpenDatabase(ctx, at, d.dir != nil)
+	if err != nil {
+		return fmt.Errorf("postgres.dsn: %w", err)
+	}
+	defer queues.Close()
+	if err := queues.Prepare(ctx); err != nil {
+		return fmt.Errorf("postgres.dsn: %w", err)
+	}
+	found, err := cell.FindUnreadable(ctx, queues.Pool, keys, d.confirmed)
+	if err != nil {
+		return err
+	}
+	for _, u := range found {
+		d.found = true
+		fmt.Fprintf(d.out, "queue %q of %s: %d messages, %d dead letters, %d timers, %d stream states\n",
+			u.Queue, u.Tenant, u.Messages, u.DeadLetters, u.Timers, u.StreamStates)
+	}
+	if d.confirmed && c.Broker.EncryptionKey == "" {
+		return createEncryptionKey(d.dir)
+	}
+	return nil
+}
+
+func (d *discarding) discardSecrets(ctx context.Context) error {
+	c := d.config
+	control, err := openPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), 2, "queengate-discard")
+	if err != nil {
+		return err
+	}
+	defer control.Close()
+	cellKey, err := d.cellKey()
+	if err != nil {
+		return err
+	}
+	keys, err := storageKeys(c, cellKey)
+	if err != nil {
+		return err
+	}
+	for _, kind := range secrets.Kinds {
+		_, unreadable, err := kind.Scan(ctx, control, keys)
+		if err != nil {
+			return fmt.Errorf("read %s: %w", kind.What, err)
+		}
+		for _, v := range unreadable {
+			d.found = true
+			fmt.Fprintf(d.out, "%s: %s\n", kind.What, v.Name)
+			if !d.confirmed {
+				continue
+			}
+			if err := kind.Discard(ctx, control, keys, v); err != nil {
+				return fmt.Errorf("discard %s: %w", v.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// cellKey returns the key that the gateway will start with, or nil if `up` has none and nothing is to be changed.
+func (d *discarding) cellKey() (ed25519.PrivateKey, error) {
+	if d.dir == nil {
+		key, err := datadir.ParseCellKey([]byte(d.config.Gateway.CellKey.Reveal()))
+		if err != nil {
+			return nil, usageError{fmt.Errorf("gateway.cell_key: %w; run this with a gateway's settings, or with --data", err)}
+		}
+		return key, nil
+	}
+	if d.confirmed {
+		return d.dir.EnsureCellKey()
+	}
+	key, err := datadir.CellKey(d.dir.Path())
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	return key, err
+}
