@@ -10,12 +10,17 @@ import (
 
 const aSecret = "JWT_SECRET=0123456789abcdef0123456789abcdef"
 
-func TestABrokerWithoutTenancyNeedsTokensOrLoopback(t *testing.T) {
-	t.Parallel()
-	empty := filepath.Join(t.TempDir(), "empty")
-	if err := os.WriteFile(empty, nil, 0o600); err != nil {
+func emptyFile(t *testing.T) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "empty")
+	if err := os.WriteFile(name, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	return name
+}
+
+func TestABrokerWithoutTenancyNeedsTokensOrLoopback(t *testing.T) {
+	t.Parallel()
 	const exposed = "write `broker.anonymous: true`"
 	for _, tc := range []struct {
 		env, problem string
@@ -36,7 +41,7 @@ func TestABrokerWithoutTenancyNeedsTokensOrLoopback(t *testing.T) {
 		{"QUEENGATE_BROKER_ADDR=broker.example:1", exposed, false},
 		{"PORT=1 JWT_ENABLED=false " + aSecret, exposed, false},
 		{"QUEENGATE_BROKER_ADDR=off", "write `broker.addr: 127.0.0.1:6632`", false},
-		{"QUEENGATE_BROKER_JWT_SECRET_FILE=" + empty, "want broker.jwt_secret", false},
+		{"QUEENGATE_BROKER_JWT_SECRET_FILE=" + emptyFile(t), "want broker.jwt_secret", false},
 		{"JWT_JWKS_URL=https://login.example", "want broker.jwt_secret for broker.jwt_algorithm = HS256", false},
 	} {
 		c, set := New()
@@ -69,5 +74,14 @@ func TestACertificateMakesTheGatewayRequireHTTPS(t *testing.T) {
 		if options, err := c.ProxyOptions(); err != nil || options.RequireHTTPS != want {
 			t.Errorf("%s: got %t, %v, want %t", env, options.RequireHTTPS, err, want)
 		}
+	}
+}
+
+func TestAnEmptyAddressFileStartsNoPrivateDatabase(t *testing.T) {
+	t.Parallel()
+	_, set := New()
+	_, err := set.Load("up", nil, []string{"QUEENGATE_POSTGRES_DSN_FILE=" + emptyFile(t)}, io.Discard, nil)
+	if err == nil || !strings.Contains(err.Error(), "postgres.dsn: its file is empty") {
+		t.Errorf("got %v, want a refusal of the empty file", err)
 	}
 }

@@ -40,6 +40,12 @@ func (c *Config) declarePostgres(s *conf.Set) {
 	s.Duration(&c.StatementTimeout, "statement_timeout", "Statement timeout of a broker; statement_timeout in the address takes precedence.", time.Second, 10*time.Minute, milliseconds("QUEEN_STMT_TIMEOUT_MS", time.Second))
 	conf.Int(s, &c.BrokerPool, "broker_pool", "Connections per broker, plus one for health checks.", 4, 1000, conf.Env("DB_POOL_SIZE"))
 	conf.Int(s, &c.ControlPool, "control_pool", "Connections of a gateway to the control database.", 2, 1000, conf.Env("PXDB_POOL_SIZE"))
+	s.CheckFor("up", func() error {
+		if s.FromEmptyFile("postgres.dsn") {
+			return errors.New("postgres.dsn: its file is empty; write the address to it, or remove the setting to use a private PostgreSQL")
+		}
+		return nil
+	})
 	s.Check(func() error { return c.Postgres.check("") })
 	s.Check(func() error { return c.Control.check("control_") })
 }
