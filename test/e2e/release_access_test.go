@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/stack"
+	"github.com/queengate/queengate/wire"
 )
 
 func TestReleasedKeysHaveTheirCreators(t *testing.T) {
@@ -28,6 +29,20 @@ func TestReleasedKeysHaveTheirCreators(t *testing.T) {
 		admin.get(consoleKeys).has(`{"items": [{"created_by": {"kind": "api_key", "key_name": "ci", "email": %q}},
 			{"created_by": {"kind": "user", "email": %[1]q}}, {"created_by": {"kind": "operator"}}]}`, email)
 	})
+}
+
+func TestReleasedAndCurrentGatewaysAcceptEachOthersSessionTokens(t *testing.T) {
+	rel := lastRelease(t)
+	dir := testkit.ScratchDir(t)
+	op := startRelease(t, stack.Binary(t), dir).asOperator(t)
+	slug, _ := op.newTenant()
+	_, admin := op.newMember(slug, "admin")
+	_, url := startGatewayOf(t, rel.server(), op.system, dir, t.TempDir())
+	old := func(r *http.Request) { r.URL.Host = strings.TrimPrefix(url, "http://") }
+
+	admin.bearer(slug).with(old).awaitStatus(200, listQueues)
+	oldToken := admin.with(old).get("/auth/session-token").text("token")
+	admin.anonymous().with(key(oldToken), header(wire.HeaderActCluster, slug)).awaitStatus(200, listQueues)
 }
 
 func TestReleasedGatewayWidensNoAccess(t *testing.T) {
