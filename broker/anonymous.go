@@ -26,6 +26,9 @@ func (b *Broker) checkAnonymous(ctx *fasthttp.RequestCtx, r *wire.Route) error {
 	if b.cfg.Tenancy || b.cfg.JWT != nil || r.Access == wire.AccessPublic {
 		return nil
 	}
+	if ctx.Conn() == nil { // the broker reads one of its own routes
+		return nil
+	}
 	h := &ctx.Request.Header
 	if isCrossSite(h) {
 		return errCrossSite
