@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // Severities of a finding.
@@ -90,6 +92,17 @@ type AttentionItem struct {
 	Error    string `json:"error,omitzero" doc:"The last error of the job or schedule. Events and emails leave it out."`
 	Link     string `json:"link" doc:"The path of the page on which the problem can be fixed."`
 	Guide    string `json:"guide,omitzero" doc:"The path of the page of the manual that helps."`
+}
+
+// WithoutJobErrors returns the card for a user who may not read payloads, which the errors of jobs may quote.
+func (a Attention) WithoutJobErrors() Attention {
+	a.Items = slices.Clone(a.Items)
+	for i := range a.Items {
+		if item := &a.Items[i]; item.Kind == FailingJobs && item.Error != "" {
+			item.Error = wire.ErrorWithheld
+		}
+	}
+	return a
 }
 
 const shownPerKind = 3

@@ -84,6 +84,7 @@ type caller struct {
 	scopes    scope     // an operator's session has all
 	role      role      // in the console
 	roleName  string    // in the console: the highest role on the cluster
+	consumer  bool      // in the console: the user has the role consumer, which need not be the highest
 
 	clusterKey bool         // key is an API key that may use this route
 	apiKey     *wire.APIKey // that key, on a route with keyManagers or keyScope
@@ -94,6 +95,14 @@ func (c caller) has(s scope) bool { return c.scopes&s == s }
 // keyHas reports whether the caller is an API key with a scope.
 func (c caller) keyHas(scope string) bool {
 	return c.apiKey != nil && keyrules.HasScope(c.apiKey.Scopes, scope)
+}
+
+// seesPayloads reports whether the caller may read the cluster's payloads, and so the error texts of its jobs.
+func (c caller) seesPayloads() bool {
+	if c.apiKey != nil {
+		return c.keyHas("read:payload") || c.keyHas("consume")
+	}
+	return c.consumer || c.roleName == plans.RoleAdmin.String()
 }
 
 // actor returns the caller as the audit log names it.
@@ -303,6 +312,7 @@ func (c *call) authorizeConsole() error {
 		c.caller.role = roleMember
 	}
 	c.caller.roleName = highest.String()
+	c.caller.consumer = slices.Contains(roles, plans.RoleConsumer.String())
 	if needed == roleBilling {
 		return c.requireBilling()
 	}

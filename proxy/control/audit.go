@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"regexp"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -56,7 +57,30 @@ func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
 	if err != nil {
 		return page, err
 	}
-	return list[wire.AuditEntry](c, l)
+	page, err = list[wire.AuditEntry](c, l)
+	withholdJobErrors(c, page.Items)
+	return page, err
+}
+
+var signatureParameter = regexp.MustCompile(`(^|&)signature=[^&]+`)
+
+// withholdJobErrors removes the error texts that requests have quoted, as a filter or as the reason of a dead letter, unless
+// the caller may read the payloads of the entry's cluster.
+func withholdJobErrors(c *call, entries []wire.AuditEntry) {
+	for _, e := range entries {
+		if _, ofQueueAPI := e.Meta["route"]; !ofQueueAPI || e.ClusterID == c.cluster && c.caller.seesPayloads() {
+			continue
+		}
+		if query, ok := e.Meta["query"].(string); ok {
+			e.Meta["query"] = signatureParameter.ReplaceAllString(query, "${1}signature="+wire.ErrorWithheld)
+		}
+		request, _ := e.Meta["request"].(map[string]any)
+		for name := range request {
+			if strings.EqualFold(name, "error") {
+				request[name] = wire.ErrorWithheld
+			}
+		}
+	}
 }
 
 // auditListing selects the entries that the request may see and asks for, newest first.

@@ -37,5 +37,6 @@ func readAuditFeed(c *call) (feed wire.AuditFeed, err error) {
 	for _, entry := range page.Items {
 		feed.Items, feed.Cursor = append(feed.Items, entry.AuditEntry), entry.cursor()
 	}
+	withholdJobErrors(c, feed.Items)
 	return feed, err
 }

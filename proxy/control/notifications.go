@@ -35,9 +35,13 @@ func getFindings(c *call) (findings.Attention, error) {
 	if cluster == nil {
 		return findings.Attention{}, wire.Errorf(wire.DatabaseUnavailable, "this gateway has not loaded the cluster yet")
 	}
-	return a.attention.get(c.ctx, id.String(), findingsTimeout, func(ctx context.Context) (findings.Attention, error) {
+	card, err := a.attention.get(c.ctx, id.String(), findingsTimeout, func(ctx context.Context) (findings.Attention, error) {
 		return a.opts.Monitor.Attention(ctx, cluster)
 	})
+	if !c.caller.seesPayloads() {
+		card = card.WithoutJobErrors()
+	}
+	return card, err
 }
 
 // emailSettings are the calling user's.

@@ -60,7 +60,8 @@ func TestFailingJobReachesThePageChatAndMail(t *testing.T) {
 		t.Helper()
 		testkit.Eventually(t, time.Minute, text, func() bool { return strings.Contains(string(viewer.get("/api/console/findings").body), text) })
 	}
-	eventuallyShows(`"error":"bad card number"`)
+	eventuallyShows(`"error":"(error text withheld`)
+	admin.get("/api/console/findings").has(`{"items":[{"error":"bad card number"}]}`)
 
 	const settings = "/api/console/notifications"
 	finding := decode[struct{ Findings []struct{ ID string } }](t, admin.get(settings).body).Findings[0].ID

@@ -93,7 +93,8 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 	if err := api.newStateReader(x.Caller.Tenant, "").follow(ctx, []messageRow{row}, maxReplayChain); err != nil {
 		return err
 	}
-	groups, err := api.groupsAt(ctx, x.Caller.Tenant, lane, ranges[0], row.offset)
+	row.job.LastError = x.OptionalErrorText(row.job.LastError)
+	groups, err := api.groupsAt(ctx, x, lane, ranges[0], row.offset)
 	if err != nil {
 		return err
 	}
@@ -103,7 +104,7 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 		if l == nil {
 			dst = append(dst, "null"...)
 		} else {
-			dst = wire.AppendString(dst, l.Error)
+			dst = wire.AppendString(dst, x.ErrorText(l.Error))
 		}
 		dst = append(append(dst, `,"consumerGroups":`...), groups...)
 		var mode browseMode

@@ -23,7 +23,7 @@ type messageList struct {
 }
 
 func (l *messageList) reply(x *httpapi.Exchange, preview int) {
-	x.ReplySized(2*shorten(l.rows, preview), func(dst []byte) []byte {
+	x.ReplySized(2*prepareRows(x, l.rows, preview), func(dst []byte) []byte {
 		dst = appendRows(append(dst, `{"messages":`...), l.rows, (*messageRow).append)
 		dst = l.mode.append(append(dst, `,"mode":`...))
 		dst = httpapi.AppendInt(dst, `,"total":`, int64(len(l.rows)))
@@ -32,11 +32,13 @@ func (l *messageList) reply(x *httpapi.Exchange, preview int) {
 	})
 }
 
-// shorten replaces the payloads by previews, unless preview is 0, and estimates the JSON of the rows.
-func shorten(rows []messageRow, preview int) (size int) {
+// prepareRows replaces the payloads by previews, unless preview is 0, and withholds the error texts that the caller may not see.
+// It estimates the JSON of the rows.
+func prepareRows(x *httpapi.Exchange, rows []messageRow, preview int) (size int) {
 	for i := range rows {
 		r := &rows[i]
 		r.view.Shorten(preview)
+		r.job.LastError = x.OptionalErrorText(r.job.LastError)
 		if size += len(r.view.Payload) + httpapi.EnvelopeBytes; r.job.LastError != nil {
 			size += len(*r.job.LastError)
 		}

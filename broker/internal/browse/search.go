@@ -128,6 +128,9 @@ func (api *API) searchMessages(x *httpapi.Exchange) error {
 	if err := s.addStatuses(ctx); err != nil {
 		return err
 	}
+	for i := range s.matches {
+		s.matches[i].LastError = x.OptionalErrorText(s.matches[i].LastError)
+	}
 	page := wire.SearchPage{Matches: s.matches, Scanned: s.Scanned, Total: max(s.Total, s.Scanned), Unreadable: s.Unreadable, PayloadsSearched: s.text != nil}
 	if !s.done {
 		raw, err := json.Marshal(s.searchCursor)

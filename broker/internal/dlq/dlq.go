@@ -45,6 +45,7 @@ type Store interface {
 	FinishRedrive(ctx context.Context, r *store.Redrive, state store.RedriveState, reason string) error
 	Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error)
 	MessageAt(ctx context.Context, l *store.BrowseLane, offset int64) (*store.StoredMessage, error)
+	Deliveries(ctx context.Context, l *store.BrowseLane, offset int64) (map[string]wire.Delivery, error)
 	DeleteLetter(ctx context.Context, tenant, partition uuid.UUID, transactionID, group string, id uuid.UUID) (deleted int64, err error)
 	ForceDeadLetterHead(ctx context.Context, tenant uuid.UUID, m *store.StoredMessage, group, reason string) (store.HeadVerdict, error)
 }

@@ -23,6 +23,9 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
+	if err := x.CheckErrorFilter(req.ErrorPart + req.Signature); err != nil {
+		return err
+	}
 	r := &store.Redrive{
 		Tenant: x.Caller.Tenant, Limit: req.Limit, Rate: req.Rate, Producer: x.Caller.Subject, Destination: store.Pair(req.Destination),
 		Filter: store.LetterFilter{
@@ -104,7 +107,7 @@ func (api *API) listRedrives(x *httpapi.Exchange) error {
 	}
 	views := make([]redriveView, len(all))
 	for i, r := range all {
-		views[i] = viewOf(r)
+		views[i] = viewOf(x, r)
 	}
 	return x.JSON(map[string][]redriveView{"redrives": views})
 }
@@ -138,7 +141,7 @@ func replyRedrive(x *httpapi.Exchange, status int, r *store.Redrive) error {
 	return x.JSONStatus(status, struct {
 		Success bool `json:"success"`
 		redriveView
-	}{true, viewOf(r)})
+	}{true, viewOf(x, r)})
 }
 
 // redriveView is a redrive in a response.
@@ -182,14 +185,15 @@ type redriveProgress struct {
 	Cancelled bool  `json:"cancelled"`
 }
 
-func viewOf(r *store.Redrive) redriveView {
+func viewOf(x *httpapi.Exchange, r *store.Redrive) redriveView {
 	f := &r.Filter
 	v := redriveView{
 		ID: r.ID, Queue: f.Queue, Group: nullIfZero(f.Group), State: r.State, Rate: r.Rate, Limit: nullIfZero(r.Limit),
 		Destination: nullIfZero(redriveDestination(r.Destination)), Error: nullIfZero(r.Error),
 		Created: httpapi.Millis(r.Created), Finished: httpapi.Millis(r.Finished),
 		Filter: redriveFilter{
-			Partition: nullIfZero(f.Partition), Error: nullIfZero(f.ErrorPart), Signature: f.Signature, From: httpapi.Millis(f.From), To: httpapi.Millis(f.Before),
+			Partition: nullIfZero(f.Partition), Error: nullIfZero(x.ErrorText(f.ErrorPart)), Signature: x.ErrorText(f.Signature),
+			From: httpapi.Millis(f.From), To: httpapi.Millis(f.Before),
 		},
 		Progress: redriveProgress{
 			Matched: r.Matched, Moved: r.Moved, Duplicate: r.Duplicate, Failed: r.Failed,

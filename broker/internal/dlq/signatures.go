@@ -47,6 +47,9 @@ func (api *API) deadLetterSignatures(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
+	for i := range raw {
+		raw[i].Error = x.ErrorText(raw[i].Error) // withheld texts form one kind
+	}
 	kinds, letters := kindsOf(raw)
 	total := len(kinds)
 	kinds = kinds[:min(total, limit)]

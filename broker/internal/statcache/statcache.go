@@ -92,6 +92,9 @@ func (c *Cache) Run(ctx context.Context) error {
 // Serve responds with a kept response, or else runs handle in the request's turn and keeps what it responds.
 func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) error {
 	tenant, uri := x.Caller.Tenant, string(x.Ctx.RequestURI())
+	if x.Caller.WithholdPayloads { // its responses have no error texts
+		uri = "withheld " + uri
+	}
 	old, use := c.lookup(tenant, uri, nil)
 	if !use && old != nil && old.took >= backgroundResponse {
 		use = c.startRefresh(x, handle, uri, old)

@@ -77,3 +77,30 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 		}
 	})
 }
+
+func TestAResponseWithErrorTextsIsNotReusedForACallerWithoutPayloads(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(largeTenants{}, slog.New(slog.DiscardHandler))
+		resources := &httpapi.Resources{
+			Requests: fair.NewScheduler(fair.LimitsFor(16, 2), new(fair.Weights[uuid.UUID]).Of), Database: t.Context(),
+		}
+		computed := 0
+		for _, withhold := range []bool{false, true, false, true} {
+			x := httpapi.NewExchange(&fasthttp.RequestCtx{}, resources)
+			x.Route, _, _ = wire.Match("GET", []byte("/api/v1/consumer-groups"))
+			x.Caller.WithholdPayloads = withhold
+			err := c.Serve(x, func(x *httpapi.Exchange) error {
+				computed++
+				time.Sleep(time.Second)
+				return x.JSON(x.ErrorText("secret"))
+			})
+			if body := string(x.Ctx.Response.Body()); err != nil || strings.Contains(body, "secret") == withhold {
+				t.Errorf("withhold %t: got %s, %v", withhold, body, err)
+			}
+		}
+		if computed != 2 {
+			t.Errorf("computed %d responses, want one for each kind of caller", computed)
+		}
+	})
+}

@@ -19,6 +19,9 @@ func (api *API) blockedPartitions(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
+	for i := range list.Partitions {
+		list.Partitions[i].LastError = x.OptionalErrorText(list.Partitions[i].LastError)
+	}
 	return x.JSON(list)
 }
 

@@ -309,6 +309,7 @@ func (api *API) report(x *httpapi.Exchange, span store.Span, now time.Time) (*st
 	p.Leases.Active, p.Leases.Partitions, p.Leases.Batch, p.Leases.Acked = leases.Active, leases.Partitions, leases.Batch, leases.Consumed
 	p.DeadLetters = reportDeadLetters{dead.Total, dead.Partitions, []errorCount{}}
 	for _, e := range dead.TopErrors {
+		e.Error = x.ErrorText(e.Error)
 		p.DeadLetters.TopErrors = append(p.DeadLetters.TopErrors, errorCount(e))
 	}
 	p.Errors.AckFailed, p.Errors.DeadLetters = sum.AckFailed, sum.DeadLetters

@@ -21,6 +21,8 @@ import { nameFilter } from './job-actions';
 
 const url = '/api/v1/dlq/redrive';
 const recentShown = 3;
+/** What the server sends in place of an error text to a user who may not read payloads. */
+const errorWithheld = '(error text withheld: needs permission to read payloads)';
 
 /** Offers the queue's kinds of error, the most common first. */
 export function ErrorFilter({ queue, signature = '' }: JobFilter) {
@@ -28,6 +30,8 @@ export function ErrorFilter({ queue, signature = '' }: JobFilter) {
     queue ? withQuery('/api/v1/analytics/dlq-signatures', { queue }) : null,
     slow,
   );
+  if (query.data?.signatures.some((s) => s.signature === errorWithheld))
+    return <Select name="signature" label="Error" options={{ '': 'Any (error texts are withheld)' }} initial="" />;
   const kinds = (query.data?.signatures ?? []).map(
     (s) => [s.signature, `${clip(s.signature)} (${count(s.count)} in the queue)`] as const,
   );
