@@ -49,7 +49,6 @@ type Config struct {
 	DrainDelay       time.Duration // 0: how long readiness fails before the drain begins, for load balancers
 	DrainTimeout     time.Duration // 20 s for requests in flight
 	drainArrival     time.Duration // 5 s of that for requests that are still being received
-	ConfigureMode    wire.ConfigureMode
 	Hostname         string        // identifies the process in the metrics history; the machine's name
 	HistoryKeep      time.Duration // how long the metrics history is kept; 90 days
 	TraceKeep        time.Duration // how long trace events are kept; 90 days
@@ -105,7 +104,6 @@ func (c Config) withDefaults() Config {
 	c.WorkerIdleTime = cmp.Or(c.WorkerIdleTime, 3*time.Second)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, 20*time.Second)
 	c.drainArrival = cmp.Or(c.drainArrival, 5*time.Second)
-	c.ConfigureMode = cmp.Or(c.ConfigureMode, wire.ConfigureReplace)
 	c.SubscriptionMode = cmp.Or(c.SubscriptionMode, "new")
 	c.HistoryKeep = cmp.Or(c.HistoryKeep, 90*24*time.Hour)
 	c.TraceKeep = cmp.Or(c.TraceKeep, 90*24*time.Hour)
@@ -152,7 +150,6 @@ func (c Config) Validate() error {
 	check(c.MaxPopMessages >= 1, "broker.max_pop_messages = %d: want at least 1", c.MaxPopMessages)
 	check(c.WindowFull >= 1, "broker.window_batch = %d: want at least 1", c.WindowFull)
 	check(c.SubscriptionMode == "new" || c.SubscriptionMode == "all", "broker.subscription_mode = %q: want new or all", c.SubscriptionMode)
-	check(c.ConfigureMode == wire.ConfigureReplace || c.ConfigureMode == wire.ConfigureMerge, "broker.configure_mode = %q: want replace or merge", c.ConfigureMode)
 	check(c.HistoryKeep >= 24*time.Hour, "broker.history_keep = %v: want at least a day", c.HistoryKeep)
 	check(c.TraceKeep >= 24*time.Hour, "broker.trace_keep = %v: want at least a day", c.TraceKeep)
 	check(c.DrainDelay >= 0, "broker.drain_delay = %v: want 0 or more", c.DrainDelay)

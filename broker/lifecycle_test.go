@@ -219,11 +219,11 @@ func TestConfigReportsEveryProblem(t *testing.T) {
 	if err := (Config{}).Validate(); err != nil {
 		t.Errorf("defaults: %v", err)
 	}
-	err := Config{Tenancy: true, MaxParked: -1, SubscriptionMode: "some", ConfigureMode: "x", MaxBodyBytes: 1}.Validate()
+	err := Config{Tenancy: true, MaxParked: -1, SubscriptionMode: "some", MaxBodyBytes: 1}.Validate()
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, key := range []string{"broker.keys", "broker.cell", "broker.max_parked", "broker.subscription_mode", "broker.configure_mode", "broker.max_body_bytes"} {
+	for _, key := range []string{"broker.keys", "broker.cell", "broker.max_parked", "broker.subscription_mode", "broker.max_body_bytes"} {
 		if !strings.Contains(err.Error(), key) {
 			t.Errorf("%s is not reported: %v", key, err)
 		}

@@ -261,11 +261,6 @@ func TestPushesWarnOfLostJobs(t *testing.T) {
 	w.wantIDWarning(delay(inAnHour), jobid.WarnCancelled)
 	w.wantIDWarning(w.wantPushed("x/started", "queued@2"), "")
 
-	for field, want := range map[string]string{`"jobId":"x"`: "also set dedupUntil", `"dedupUntil":"started"`: "no transactionId", `"replace":true`: "delayed push"} {
-		if got := w.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,`+field+`}]}`).header.Get(wire.HeaderWarning); !strings.Contains(got, want) {
-			t.Errorf("%s: got the warning %q", field, got)
-		}
-	}
 	for _, list := range []string{"x/done", "x/", "x x/started"} {
 		w.do("POST", "/api/v1/push", "{"+itemsWithRules(list)+"}").want(t, 400)
 		w.do("POST", "/api/v1/transaction", `{"operations":[{"type":"push",`+itemsWithRules(list)+"}]}").want(t, 400)

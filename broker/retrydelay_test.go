@@ -26,23 +26,6 @@ func TestConfigureWarnsAboutIgnoredOptions(t *testing.T) {
 	}
 }
 
-func TestConfigureWarnsAboutResetRetryOptions(t *testing.T) {
-	t.Parallel()
-	w := setup(t, nil)
-	for fields, want := range map[string][]string{
-		`"leaseTime":5`:                        {"retryBackoffMs", "retryBackoffMaxMs", "maxDeliveries"},
-		`"retryBackoffMs":5,"maxDeliveries":0`: {"retryBackoffMaxMs"},
-		`"mode":"replace"`:                     {"retryBackoffMs", "retryBackoffMaxMs", "maxDeliveries"},
-		`"mode":"merge"`:                       nil,
-	} {
-		w.do("POST", "/api/v1/configure", `{"queue":"q","retryBackoffMs":10,"retryBackoffMaxMs":20,"maxDeliveries":5}`).want(t, 200)
-		got := decode[configured](t, w.do("POST", "/api/v1/configure", `{"queue":"q",`+fields+`}`).want(t, 200))
-		if !slices.EqualFunc(got.Warnings, want, strings.HasPrefix) {
-			t.Errorf("%s: got %q, want warnings about %v", fields, got.Warnings, want)
-		}
-	}
-}
-
 func TestEnforcedRetryDelayIsAFixedBackoff(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.EnforceRetryDelay = true })

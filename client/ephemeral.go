@@ -78,10 +78,22 @@ func (q Ephemeral) settle(ctx context.Context, group, status string, messages []
 	return response.Results, err
 }
 
-// Configure declares the queue and returns its effective options. Zero fields return to their defaults.
+// Configure declares the queue and returns its effective options. Zero fields keep their values. To switch the
+// TTL or the window off, set TTLSeconds or Window.Millis to -1.
 func (q Ephemeral) Configure(ctx context.Context, o wire.EphemeralOptions) (wire.EphemeralOptions, error) {
 	var response wire.EphemeralConfig
-	body := wire.EphemeralConfig{Queue: q.name, Options: o}
+	changes := struct {
+		wire.EphemeralOptions
+		TTLSeconds *int                  `json:"ttlSeconds,omitempty"`
+		Window     *wire.EphemeralWindow `json:"windowBuffer,omitempty"`
+	}{EphemeralOptions: o}
+	if o.TTLSeconds != 0 {
+		changes.TTLSeconds = new(max(o.TTLSeconds, 0))
+	}
+	if o.Window != (wire.EphemeralWindow{}) {
+		changes.Window = &wire.EphemeralWindow{Millis: max(o.Window.Millis, 0), Count: o.Window.Count}
+	}
+	body := map[string]any{"queue": q.name, "options": changes}
 	_, err := q.client.ask(ctx, &call{method: "POST", path: ephemeralPath + "configure", body: body, repeatable: true, writes: resourceOf("ephemeral", "", q.name)}, &response)
 	return response.Options, err
 }

@@ -45,11 +45,13 @@ func TestRequestsOfASpreadClusterGoByTheirQueue(t *testing.T) {
 		"configure":                    {method: "POST", path: "/api/v1/configure", body: `{"queue":"orders"}`, want: share},
 		"fetch":                        {method: "POST", path: "/api/v1/fetch", body: `{"entries":[{"queue":"orders","partition":"p","offset":0}]}`, want: share},
 		"changed partitions":           {method: "POST", path: "/api/v1/partitions/changed", body: `{"entries":[{"queue":"orders"}]}`, want: share},
-		"seek":                         {method: "POST", path: "/api/v1/consumer-groups/g/queues/orders/seek", body: `{}`, want: share},
-		"depth":                        {method: "GET", path: "/api/v1/resources/queues/orders/depth", want: share},
-		"message":                      {method: "GET", path: "/api/v1/messages/" + partition + "/t", want: share},
-		"overview":                     {method: "GET", path: "/api/v1/resources/overview", free: true},
-		"groups":                       {method: "GET", path: "/api/v1/consumer-groups/orders", free: true},
+		"seek": {
+			method: "POST", path: "/api/v1/consumer-groups/g/queues/orders/seek", body: `{"toEnd":true}`, want: share,
+		},
+		"depth":    {method: "GET", path: "/api/v1/resources/queues/orders/depth", want: share},
+		"message":  {method: "GET", path: "/api/v1/messages/" + partition + "/t", want: share},
+		"overview": {method: "GET", path: "/api/v1/resources/overview", free: true},
+		"groups":   {method: "GET", path: "/api/v1/consumer-groups/orders", free: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

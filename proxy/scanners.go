@@ -24,7 +24,7 @@ var scanners = [math.MaxUint8 + 1]scanner{
 	wire.OpPartitionsChanged: measurePartitionsChanged,
 	wire.OpConfigure:         measureConfigure,
 	wire.OpSeekQueue:         validateAndWarn((*wire.Parser).ScanSeek),
-	wire.OpSeekPartition:     validateAndWarn((*wire.Parser).ScanSeek),
+	wire.OpSeekPartition:     validateAndWarn((*wire.Parser).ScanPartitionSeek),
 	wire.OpSetSubscription:   validateAndWarn((*wire.Parser).ScanSubscription),
 
 	wire.OpDeadLetterMessage: validateAndWarn((*wire.Parser).ScanDeadLetter),

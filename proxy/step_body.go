@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -51,8 +52,8 @@ func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payloa
 	if ex.route.GatewayOnly() {
 		p.buffer.Own() // the gateway's own handlers may keep references to it
 	}
-	ex.warnOfIgnoredInput(&ctx.Request.Header, p.buffer) // a refusal carries warnings too
-	if e != nil {
+	mistake := ex.checkIgnoredInput(&ctx.Request.Header, p.buffer) // also after a refusal, which carries warnings too
+	if e = cmp.Or(e, mistake); e != nil {
 		return e
 	}
 	if p.buffer != nil && usesBody(ex.route.Op) {

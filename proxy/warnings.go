@@ -12,14 +12,14 @@ import (
 
 var warningHeader = []byte(wire.HeaderWarning)
 
-// warnOfIgnoredInput checks the request as the client sent it, which no broker sees. buffer is nil without a body.
-func (ex *exchange) warnOfIgnoredInput(h *fasthttp.RequestHeader, buffer *capacity.Buffer) {
+// checkIgnoredInput checks the request as the client sent it, which no broker sees. buffer is nil without a body.
+func (ex *exchange) checkIgnoredInput(h *fasthttp.RequestHeader, buffer *capacity.Buffer) *wire.Error {
 	var body []byte
 	if buffer != nil {
 		body = buffer.Bytes
 	}
 	_, query, _ := bytes.Cut(h.RequestURI(), []byte{'?'})
-	ex.parser.CheckRequest(ex.route, h.RawHeaders(), query, body)
+	return wire.AsError(ex.parser.CheckRequest(ex.route, h.RawHeaders(), query, body))
 }
 
 // addBrokerWarnings keeps a broker's warnings for the client's response, which may come only after a long poll.

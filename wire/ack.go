@@ -8,7 +8,7 @@ type AckStatus uint8
 const (
 	AckCompleted AckStatus = iota // absent, null, completed, success, acked, ok
 	AckRetry                      // release, redeliver, charge nothing
-	AckFailed                     // redeliver and charge one attempt; any other string means this too
+	AckFailed                     // redeliver and charge one attempt
 	AckDLQ                        // dead-letter now
 )
 

@@ -54,9 +54,8 @@ func DefaultOptions() QueueOptions {
 // ConfigureMode says what an omitted option means.
 type ConfigureMode string
 
-// The two modes, and the absent one, which broker.configure_mode decides.
+// A request without a mode merges.
 const (
-	ConfigureDefault ConfigureMode = ""
 	ConfigureReplace ConfigureMode = "replace"
 	ConfigureMerge   ConfigureMode = "merge"
 )
@@ -163,7 +162,7 @@ func withOptionKeys(names ...string) *keySet {
 	for i := range options {
 		names = append(names, options[i].name)
 	}
-	return keysOf(append(names, readingQueueOptions...)...)
+	return keysOf(append(names, readingQueueOptions...)...).guarded()
 }
 
 func optionIndex(key []byte) int {
@@ -177,14 +176,10 @@ func optionIndex(key []byte) int {
 
 // Apply returns the options after the request: on top of defaults (replace) or of stored (merge); an explicit null
 // restores the default in both modes. The options of unordered queues are always merged, because many programs configure
-// their queues at every start. absent is what ConfigureDefault means.
-func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent ConfigureMode) QueueOptions {
-	mode := r.Mode
-	if mode == ConfigureDefault {
-		mode = absent
-	}
+// their queues at every start.
+func (r *ConfigureRequest) Apply(stored, defaults QueueOptions) QueueOptions {
 	out := stored
-	if mode != ConfigureMerge {
+	if r.Mode == ConfigureReplace {
 		out = defaults
 		out.CleanupPolicy = stored.CleanupPolicy
 	}
@@ -292,8 +287,8 @@ func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 	if keys&(1<<configureQueueBit) == 0 {
 		return ConfigureRequest{}, bad("queue is missing")
 	}
-	if emptyArray && req.Mode != ConfigureMerge {
-		return ConfigureRequest{}, bad(`options must be an object; send {} to reset the options, or add "mode": "merge" to keep them`)
+	if emptyArray && req.Mode == ConfigureReplace {
+		return ConfigureRequest{}, bad(`options must be an object; send {} to reset the options`)
 	}
 	if nested {
 		for _, i := range []int{optNamespace, optTask} {
@@ -302,8 +297,12 @@ func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 			}
 		}
 		for i := range options {
-			if v := req.set[i]; v.named && !v.null && v != inside[i] {
-				p.ignored("field", []byte(options[i].name), "it belongs inside options")
+			switch v, name := req.set[i], options[i].name; {
+			case !v.named || v.null || v == inside[i]:
+			case slices.Contains(decisiveKeys, name):
+				return ConfigureRequest{}, bad("%s belongs inside options", name)
+			default:
+				p.ignored("field", []byte(name), "it belongs inside options")
 			}
 		}
 		req.set = inside

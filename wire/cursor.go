@@ -17,9 +17,13 @@ var (
 	subscriptionKeys = keysOf("subscriptionTimestamp")
 )
 
-// ScanSeek reads {"toEnd":true} or {"timestamp":"…"}. An empty body means the end: published SDKs send {} or
-// nothing for it. Everything else is an *Error of InvalidRequest.
-func (p *Parser) ScanSeek(body []byte) (to Seek, err error) {
+// ScanSeek reads {"toEnd":true} or {"timestamp":"…"}. Everything else is an *Error of InvalidRequest.
+func (p *Parser) ScanSeek(body []byte) (Seek, error) { return p.scanSeek(body, false) }
+
+// ScanPartitionSeek is ScanSeek for one partition, where no target means the end: Queen's clients send {} or nothing for it.
+func (p *Parser) ScanPartitionSeek(body []byte) (Seek, error) { return p.scanSeek(body, true) }
+
+func (p *Parser) scanSeek(body []byte, endByDefault bool) (to Seek, err error) {
 	s := p.scanner(body)
 	var keys seen
 	// A member without a value is an unset variable or an invalid date, and must not skip the backlog. Only a client that
@@ -61,7 +65,7 @@ func (p *Parser) ScanSeek(body []byte) (to Seek, err error) {
 		return Seek{}, bad("toEnd and timestamp exclude each other")
 	case to.ToEnd || timed:
 		return to, nil
-	case keys == 0, nulls == 2:
+	case endByDefault && (keys == 0 || nulls == 2):
 		p.Warn("no target was given, so the seek goes to the end; send toEnd: true or a timestamp")
 		return Seek{ToEnd: true}, nil
 	}

@@ -34,7 +34,7 @@ func TestScanSeek(t *testing.T) {
 		`[]`:                                                          "unexpected",
 		`{} x`:                                                        "unexpected",
 	} {
-		got, err := ScanSeek([]byte(body))
+		got, err := noWarnings.ScanPartitionSeek([]byte(body))
 		switch {
 		case err != nil:
 			if AsError(err).Code != InvalidRequest || !strings.Contains(err.Error(), want) {
@@ -122,7 +122,7 @@ func FuzzScanSeek(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		want, wantErr := oracleSeek(body)
-		got, err := ScanSeek(body)
+		got, err := noWarnings.ScanPartitionSeek(body)
 		skipRepaired(t, body, err)
 		if (err == nil) != (wantErr == nil) || got != want {
 			t.Fatalf("scanner says %+v, %v; oracle says %+v, %v", got, err, want, wantErr)

@@ -30,7 +30,7 @@ const (
 	EphemeralDropOldest = "dropOldest"
 )
 
-// EphemeralOptions configure an ephemeral queue. In a request, a zero field takes the broker's default.
+// EphemeralOptions configure an ephemeral queue.
 type EphemeralOptions struct {
 	MaxBytes     int             `json:"maxBytes,omitzero"` // of payloads
 	MaxLength    int             `json:"maxLength,omitzero"`

@@ -6,10 +6,10 @@ import (
 )
 
 var (
-	ephemeralPushKeys    = keysOf("queue", "messages", "partition")
-	ephemeralMessageKeys = keysOf("payload", "queue", "partition", "headers", "transactionId")
-	ephemeralAcksKeys    = keysOf("queue", "acks", "group", "consumerGroup")
-	ephemeralAckKeys     = lenientKeys("id", "status", "queue", "group", "consumerGroup", "delayMs").ignoring("error")
+	ephemeralPushKeys    = keysOf("queue", "messages", "partition").guarded()
+	ephemeralMessageKeys = keysOf("payload", "queue", "partition", "headers", "transactionId").guarded()
+	ephemeralAcksKeys    = keysOf("queue", "acks", "group", "consumerGroup").guarded()
+	ephemeralAckKeys     = lenientKeys("id", "status", "queue", "group", "consumerGroup", "delayMs", "error").guarded()
 	ephemeralConfigKeys  = closedKeysWithVariants("the request", "queue", "options")
 	ephemeralOptionKeys  = closedKeysWithVariants("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
 	ephemeralWindowKeys  = closedKeysWithVariants("windowBuffer", "ms", "count")
@@ -149,7 +149,13 @@ func (p *Parser) ScanEphemeralAcks(body []byte) (EphemeralAcks, error) {
 }
 
 func (s *scanner) ephemeralAck() (ack EphemeralAck, err error) {
+	hasStatus, hasError := false, false
 	err = s.ephemeralObject(ephemeralAckKeys, 1, 3, func(key string) error {
+		if key == "error" { // it is not stored
+			value, err := s.ignoredValue(3)
+			hasError = string(value) != `""`
+			return err
+		}
 		if key == "delayMs" {
 			delay, _, err := s.retryDelay()
 			if err == nil && delay > 0 {
@@ -158,6 +164,7 @@ func (s *scanner) ephemeralAck() (ack EphemeralAck, err error) {
 			return err
 		}
 		text, _, err := s.optionalText(key)
+		hasStatus = hasStatus || key == "status"
 		switch {
 		case err != nil:
 			return err
@@ -167,16 +174,27 @@ func (s *scanner) ephemeralAck() (ack EphemeralAck, err error) {
 			return bad("%s applies to the whole request and goes beside acks", key)
 		case text == "failed", text == "retry":
 			ack.Failed = true
-		case foldStatus(text) != AckCompleted:
-			return bad("status must be completed, failed or retry")
+		default:
+			if status, _ := ackStatus(text); status != AckCompleted {
+				return bad("status must be completed, failed or retry")
+			}
 		}
 		return nil
 	})
+	if err == nil && hasError && !hasStatus {
+		err = errorWithoutStatus()
+	}
 	return ack, err
 }
 
 // ScanEphemeralConfig parses a configure request.
-func ScanEphemeralConfig(body []byte) (c EphemeralConfig, err error) {
+func ScanEphemeralConfig(body []byte) (EphemeralConfig, error) {
+	return MergeEphemeralConfig(body, EphemeralOptions{})
+}
+
+// MergeEphemeralConfig parses a configure request. The options that it omits keep their stored values.
+func MergeEphemeralConfig(body []byte, stored EphemeralOptions) (c EphemeralConfig, err error) {
+	c.Options = stored
 	s := newScanner(body)
 	err = s.ephemeralBody(ephemeralConfigKeys, 1, &c.Queue, func(string) error {
 		return s.ephemeralObject(ephemeralOptionKeys, 0, 2, func(key string) error { return s.ephemeralOption(key, &c.Options) })
@@ -211,6 +229,7 @@ func (s *scanner) ephemeralOption(key string, o *EphemeralOptions) (err error) {
 		if k, _ := s.peek(); k != kindObject {
 			return bad("windowBuffer must be an object with ms and count")
 		}
+		o.Window = EphemeralWindow{}
 		err = s.ephemeralObject(ephemeralWindowKeys, 0, 3, func(key string) error { return s.ephemeralOption(key, o) })
 	case "ms":
 		o.Window.Millis = atLeast(0)

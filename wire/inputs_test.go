@@ -37,7 +37,7 @@ func TestEveryKeyIsReadInOtherSpellings(t *testing.T) {
 	for input, read := range map[string]func(string) (string, error){
 		`{"items":[{` + item + `,"payload":1}]}`:                  readPush,
 		`{` + ack + `}`:                                           readAck,
-		`{"acknowledgments":[{` + ack + `}],"consumerGroup":"h"}`: readAcks,
+		`{"acknowledgments":[{` + ack + `}],"consumerGroup":"g"}`: readAcks,
 		`{"seconds":7}`:                                           readExtend,
 
 		`{"operations":[{` + ack + `,"type":"ack"}],"requiredLeases":["l"]}`:    readTransaction,
@@ -79,11 +79,10 @@ func TestEquivalentInputs(t *testing.T) {
 		read        func(string) (string, error)
 		input, same string
 	}{
-		{readAck, `{"status":""}`, `{"status":"failed"}`},
-		{readAck, `{"Status":1,"STATUS":2,"status":"dlq"}`, `{"status":"dlq"}`},
-		{readAck, `{"status":null,"Status":"dlq"}`, `{}`},
-		{readAck, `{"error":"\ude00 \ud83d\ud83d\ude00","stack":"\ud83d"}`, `{"error":"\ufffd \ufffd😀"}`},
-		{readAck, "{\"error\":\"cut \xf0\x9f\"}", `{"error":"cut \ufffd"}`},
+		{readAck, `{"status":"NACK"}`, `{"status":"failed"}`},
+		{readAck, `{"Status":"dlq","status":"dlq"}`, `{"status":"dlq"}`},
+		{readAck, `{"status":"dlq","error":"\ude00 \ud83d\ud83d\ude00","stack":"\ud83d"}`, `{"status":"dlq","error":"\ufffd \ufffd😀"}`},
+		{readAck, `{"status":"dlq","error":"cut ` + "\xf0\x9f" + `"}`, `{"status":"dlq","error":"cut \ufffd"}`},
 		{readPop, `Batch=x&BATCH=y&batch=2&bAtch=z`, `batch=2`},
 		{readPop, `wait=True&autoAck=False`, `wait=true`},
 		{readPop, `batch=9007199254740991&partitions=99999999999999999999`, `batch=2147483647&partitions=2147483647`},

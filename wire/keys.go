@@ -16,6 +16,7 @@ type keySet struct {
 	closed  string   // if set, unknown keys are refused, and this names the object in the error
 	exact   bool     // a closed set refuses variants too
 	quiet   []string // unknown keys that get no warning
+	guard   *guard   // finds the unknown keys that are refused; may be nil
 }
 
 func keysOf(names ...string) *keySet { return &keySet{names: names} }
@@ -36,6 +37,12 @@ func (k *keySet) ignoring(names ...string) *keySet {
 	return k
 }
 
+// guarded refuses the unknown keys that are known mistakes. It is for the objects that decide which job runs, when or how often.
+func (k *keySet) guarded() *keySet {
+	k.guard = newGuard(k.names)
+	return k
+}
+
 // refuseKey does not quote the key: a 4xx must be free of the words that SDKs search for.
 func (k *keySet) refuseKey(what string) error {
 	last := len(k.names) - 1
@@ -49,37 +56,60 @@ func (k *keySet) refuseKey(what string) error {
 // errUnknownKey is returned by the callback of scanner.object for a key it does not know, with the value unread.
 var errUnknownKey = errors.New("unknown key")
 
-// errAmbiguousKey is the cause of the refusal of two variants of one key.
-var errAmbiguousKey = errors.New("ambiguous key")
+// strayKeys says which keys of an object need another pass over it.
+type strayKeys uint8
 
-// unknown consumes the value of a key that is not exactly a known one, and reports whether the key is a variant.
-func (s *scanner) unknown(keys *keySet, key []byte, depth int) (variant bool, err error) {
-	variant = variantOf(keys.names, key) >= 0
+const (
+	strayVariant strayKeys = 1 << iota
+	strayMistake           // harmless or not, depending on the other keys
+)
+
+// unknown consumes the value of a key that is not exactly a known one.
+func (s *scanner) unknown(keys *keySet, key []byte, depth int) (stray strayKeys, err error) {
+	variant := variantOf(keys.names, key) >= 0
 	if keys.closed != "" && (keys.exact || !variant) {
-		return false, keys.refuseKey(keys.closed)
+		return 0, keys.refuseKey(keys.closed)
 	}
-	if !variant && variantOf(keys.quiet, key) < 0 {
-		if k, _ := s.peek(); k != kindNull { // null asks for nothing
-			s.parser.unknown("field", key, keys.names)
-		}
+	switch k, _ := s.peek(); {
+	case variant:
+		return strayVariant, s.ignore(depth)
+	case k == kindNull, variantOf(keys.quiet, key) >= 0: // null asks for nothing
+	case keys.guard.match(key) != nil:
+		stray = strayMistake
+	default:
+		s.parser.unknown("field", key, keys.names)
 	}
-	if variant || keys.lenient {
-		return variant, s.ignore(depth)
+	if keys.lenient {
+		return stray, s.ignore(depth)
 	}
 	_, err = s.skip(depth)
-	return false, err
+	return stray, err
+}
+
+// checkStrayKeys handles the stray keys of the object at start, which the scanner has just left.
+func (s *scanner) checkStrayKeys(stray strayKeys, start int, keys *keySet, depth int, each func(key []byte) error) error {
+	if stray&strayMistake != 0 {
+		if err := s.refuseMistakes(start, keys, depth); err != nil {
+			return err
+		}
+	}
+	if stray&strayVariant != 0 {
+		return s.variants(start, keys, depth, each)
+	}
+	return nil
 }
 
 // variants goes through the object at start again and passes each the variants whose exact key is absent.
 func (s *scanner) variants(start int, keys *keySet, depth int, each func(key []byte) error) error {
 	var exact, repeated seen
-	var valueAt [64]int
+	var valueAt, exactAt [64]int
 	s.i = start
 	err := s.object(nil, depth, func(key []byte) error {
 		switch i := variantOf(keys.names, key); {
 		case i < 0:
 		case keys.names[i] == string(key):
 			exact |= 1 << i
+			exactAt[i] = s.i
 		case valueAt[i] != 0:
 			repeated |= 1 << i
 		default:
@@ -96,11 +126,14 @@ func (s *scanner) variants(start int, keys *keySet, depth int, each func(key []b
 			continue
 		}
 		if exact&(1<<i) != 0 {
+			if keys.guard != nil && slices.Contains(decisiveKeys, name) && s.contradicts(valueAt[i], exactAt[i], depth) {
+				return bad("%s is also given in another spelling, with another value; send one of them", name)
+			}
 			s.parser.warnAbout("another spelling of the field", []byte(name), func(string) string { return "is ignored" })
 			continue
 		}
 		if repeated&(1<<i) != 0 {
-			return bad("duplicate key %q in other spellings", name).Because(errAmbiguousKey)
+			return bad("duplicate key %q in other spellings", name)
 		}
 		s.i = valueAt[i]
 		if err := each([]byte(name)); err != nil {
@@ -109,6 +142,16 @@ func (s *scanner) variants(start int, keys *keySet, depth int, each func(key []b
 	}
 	s.i = end
 	return nil
+}
+
+// contradicts reports whether the value at the first position is neither null nor the same as that at the second.
+func (s *scanner) contradicts(first, second, depth int) bool {
+	valueAt := func(at int) string {
+		value, _ := (&scanner{b: s.b, i: at}).ignoredValue(depth) // it has been scanned before
+		return string(value)
+	}
+	value := valueAt(first)
+	return value != "null" && value != valueAt(second)
 }
 
 // indexOf returns the index of the name that key equals, or -1.

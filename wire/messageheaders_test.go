@@ -63,8 +63,8 @@ func TestEmptyArrayAsMap(t *testing.T) {
 		{cycle + `,"push_items":[{"queue":"q","payload":1,"headers":%s}]}`, anyResult(p.ScanCycle), true},
 		{`{"queue":"q","messages":[{"payload":1,"headers":%s}]}`, anyResult(p.ScanEphemeralPush), true},
 		{`{"queue":"q","options":%s,"mode":"merge"}`, anyResult(p.ScanConfigure), true},
+		{`{"queue":"q","options":%s}`, anyResult(p.ScanConfigure), true},
 
-		{`{"queue":"q","options":%s}`, anyResult(p.ScanConfigure), false},
 		{`{"queue":"q","options":%s,"mode":"replace"}`, anyResult(p.ScanConfigure), false},
 		{`{"queue":"q","options":%s}`, anyResult(ScanEphemeralConfig), false},
 		{`{"queue":"q","filter":%s}`, anyResult(ScanRedrive), false},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -122,6 +123,17 @@ func skipRepaired(t *testing.T, body []byte, scanErr error) {
 	}
 }
 
+var knownMistake = regexp.MustCompile(`is not supported here|in another spelling|` +
+	`belongs? (beside|inside|in each item)|needs a status|status must be c`)
+
+// skipMistake skips a well-formed body that has a known mistake; mistakes_test.go has those.
+func skipMistake(t *testing.T, scanErr, oracleErr error) {
+	t.Helper()
+	if oracleErr == nil && scanErr != nil && knownMistake.MatchString(scanErr.Error()) {
+		t.Skip("known mistake")
+	}
+}
+
 func (n node) find(match func(key string) bool) (v node, found bool, err error) {
 	for _, m := range n.members {
 		if n.kind == '{' && match(m.key) {
@@ -218,6 +230,7 @@ func FuzzScanPush(f *testing.F) {
 			}
 		}
 		skipRepaired(t, body, err)
+		skipMistake(t, err, wantErr)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("scanner says %v, oracle says %v", err, wantErr)
 		}
@@ -268,7 +281,9 @@ func oracleAck(body []byte, batch bool) (AckRequest, error) {
 			return req, errOracle
 		}
 		if _, given, _ := n.str("status"); !given {
-			status = "completed"
+			if status = "completed"; it.Error != "" {
+				return req, errOracle
+			}
 		}
 		switch status {
 		case "completed", "success", "acked", "ok":
@@ -277,7 +292,9 @@ func oracleAck(body []byte, batch bool) (AckRequest, error) {
 		case "dlq":
 			it.Status = AckDLQ
 		default:
-			it.Status = AckFailed
+			if it.Status = AckFailed; variantOf(otherFailures, status) < 0 {
+				return req, errOracle
+			}
 		}
 		delay, found, err := n.get("delayMs")
 		if err != nil {
@@ -310,6 +327,7 @@ func FuzzScanAck(f *testing.F) {
 		want, wantErr := oracleAck(body, batch)
 		got, err := ScanAck(body, batch)
 		skipRepaired(t, body, err)
+		skipMistake(t, err, wantErr)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("scanner says %v, oracle says %v", err, wantErr)
 		}
@@ -336,7 +354,7 @@ func oracleConfigure(body []byte) (string, QueueOptions, error) {
 		return "", opts, errOracle
 	}
 	inner, nested, err := root.get("options")
-	if nested && mode == "merge" && inner.kind == '[' && len(inner.items) == 0 {
+	if nested && mode != "replace" && inner.kind == '[' && len(inner.items) == 0 {
 		inner.kind = '{'
 	}
 	if err != nil || (nested && inner.kind != '{' && inner.kind != 'n') {
@@ -413,11 +431,12 @@ func FuzzScanConfigure(f *testing.F) {
 		queue, want, wantErr := oracleConfigure(body)
 		req, err := ScanConfigure(body)
 		skipRepaired(t, body, err)
+		skipMistake(t, err, wantErr)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("scanner says %v, oracle says %v", err, wantErr)
 		}
 		if err == nil {
-			if got := req.Apply(DefaultOptions(), DefaultOptions(), ConfigureReplace); req.Queue != queue || got != want {
+			if got := req.Apply(DefaultOptions(), DefaultOptions()); req.Queue != queue || got != want {
 				t.Errorf("got %q %+v\nwant %q %+v", req.Queue, got, queue, want)
 			}
 		}

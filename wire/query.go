@@ -30,8 +30,29 @@ func ParsePopQuery(query []byte) (PopQuery, error) {
 	q := PopQuery{Batch: DefaultBatch, Partitions: 1, Timeout: DefaultTimeout, Group: QueueModeGroup}
 	var found [len(popKeys)]queryValue
 	err := scanQuery(query, popKeys[:], found[:], false, q.set)
+	if err == nil {
+		err = q.checkStart()
+	}
 	return q, err
 }
+
+// checkStart refuses a start that would be ignored, so that the whole backlog would run.
+func (q *PopQuery) checkStart() error {
+	skips := q.SubscriptionFrom != ""
+	if mode := q.SubscriptionMode; !skips && mode != "" && mode != "all" {
+		mode = foldMode(mode)
+		skips = slices.Contains(newOnlyModes, mode)
+		if !skips && !slices.Contains(backlogModes, mode) {
+			return Errorf(InvalidRequest, "subscriptionMode must be all or new; to start at a time, send subscriptionFrom")
+		}
+	}
+	if skips && q.Group == QueueModeGroup {
+		return Errorf(InvalidRequest, "subscriptionMode=new and subscriptionFrom need a consumerGroup; the default group reads the whole backlog")
+	}
+	return nil
+}
+
+func foldMode(mode string) string { return strings.ToLower(strings.ReplaceAll(mode, " ", "")) }
 
 // queryValue is what a query holds for one known key.
 type queryValue struct {
@@ -95,6 +116,9 @@ func keyLabel(key string) string {
 // newOnlyModes are the values of subscriptionMode that skip the backlog.
 var newOnlyModes = []string{"new", "new-only", "new_only", "newonly"}
 
+// backlogModes are the values that read it.
+var backlogModes = []string{"", "all", "from_beginning", "earliest"}
+
 // Start returns where the pop's group starts if it is new to the queue; the time is set for SeedTimestamp only.
 // defaultMode applies when the query has neither subscriptionFrom nor subscriptionMode.
 func (q *PopQuery) Start(defaultMode string) (SeedMode, time.Time) {
@@ -109,7 +133,7 @@ func (q *PopQuery) Start(defaultMode string) (SeedMode, time.Time) {
 		}
 		return SeedAll, time.Time{}
 	}
-	if slices.Contains(newOnlyModes, cmp.Or(strings.ToLower(strings.ReplaceAll(q.SubscriptionMode, " ", "")), defaultMode)) {
+	if slices.Contains(newOnlyModes, cmp.Or(foldMode(q.SubscriptionMode), defaultMode)) {
 		return SeedNew, time.Time{}
 	}
 	return SeedAll, time.Time{}
@@ -128,8 +152,9 @@ func (q *PopQuery) set(key, value string) (err error) {
 			err = Errorf(InvalidRequest, "leases must not be negative")
 		}
 	case "leaseSeconds":
-		q.LeaseSeconds, err = queryInt(key, value)
-		q.LeaseSeconds = max(q.LeaseSeconds, 0)
+		if q.LeaseSeconds, err = queryInt(key, value); err == nil && q.LeaseSeconds < 0 {
+			err = Errorf(InvalidRequest, "leaseSeconds must not be negative; omit it to use the queue's leaseTime")
+		}
 	case "timeout":
 		var ms int
 		if ms, err = queryInt(key, value); err == nil && ms < 0 {

@@ -2,10 +2,7 @@ package wire
 
 import (
 	"cmp"
-	"errors"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 )
@@ -22,12 +19,13 @@ func (s *seen) add(bit uint, key string) error {
 }
 
 var (
-	pushKeys     = keysOf("items")
-	pushItemKeys = keysOf("queue", "partition", "transactionId", "payload", "headers", "dedupUntil").ignoring("traceId")
-	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup", "delayMs", "holdPartition")
-	ackBatchKeys = keysOf("acknowledgments", "consumerGroup", "delayMs")
-	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "delayMs", "holdPartition")
-	extendKeys   = keysOf("seconds", "also")
+	pushKeys     = keysOf("items").guarded()
+	pushItemKeys = keysOf("queue", "partition", "transactionId", "payload", "headers", "dedupUntil").ignoring("traceId").guarded()
+	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup",
+		"delayMs", "holdPartition").guarded()
+	ackBatchKeys = keysOf("acknowledgments", "consumerGroup", "delayMs").guarded()
+	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "delayMs", "holdPartition").guarded()
+	extendKeys   = keysOf("seconds", "also").guarded()
 )
 
 // ScanPush reads {"items":[…]} and calls each once per item in order; an error of each ends the scan and is returned
@@ -115,7 +113,9 @@ func (p *pushScanner) item(index int) error {
 	if p.keys&(1<<keyPayload) == 0 {
 		return bad("payload of item %d is missing", index)
 	}
-	p.checkDedupUntil()
+	if err := p.checkDedupUntil(); err != nil {
+		return err
+	}
 	return p.each(index, p.it)
 }
 
@@ -218,7 +218,7 @@ func (s *scanner) name(what, last string) (string, error) {
 // ScanAck reads the body of /ack (batch false) or /ack/batch (batch true).
 //
 // A missing transactionId or partitionId is not malformed: that item fails alone, in its result. The group of a batch
-// is that of the call; a group on one of its items is ignored. An empty group means QueueModeGroup.
+// is that of the call; one of its items may only repeat it. An empty group means QueueModeGroup.
 func (p *Parser) ScanAck(body []byte, batch bool) (AckRequest, error) {
 	s := p.scanner(body)
 	req := AckRequest{Group: QueueModeGroup}
@@ -277,25 +277,28 @@ func (s *scanner) ackBatch(req *AckRequest) error {
 	if err == nil && keys&1 == 0 {
 		return bad("acknowledgments is missing")
 	}
-	if groups.differ || len(groups.last) > 0 && string(groups.last) != req.Group {
-		s.parser.unknown("field", []byte("consumerGroup"), ackItemKeys.names)
+	if err == nil && (groups.differ || len(groups.last) > 0 && string(groups.last) != req.Group) {
+		return bad("consumerGroup belongs beside acknowledgments; send one batch for each group")
 	}
 	return err
 }
 
-// itemGroups follows the groups that the items of an ack batch name. Those are ignored, which is no mistake while they
-// repeat the group of the batch.
+// itemGroups follows the groups that the items of an ack batch name. They must repeat the group of the batch.
 type itemGroups struct {
 	last   []byte
 	differ bool
 }
+
+var itemGroupKeys = append(strings.Fields(groupNames), "consumerGroup")
 
 // scan consumes the string that names an item's group.
 func (g *itemGroups) scan(s *scanner) error {
 	s.lenient = true
 	name, err := s.bytes()
 	s.lenient = false
-	g.last, g.differ = name, g.differ || len(g.last) > 0 && string(name) != string(g.last)
+	if len(name) > 0 {
+		g.last, g.differ = name, g.differ || len(g.last) > 0 && string(name) != string(g.last)
+	}
 	return err
 }
 
@@ -343,7 +346,7 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 			hasStatus = k == kindString
 			status, err := s.optionalBytes("status")
 			if hasStatus && err == nil {
-				it.Status = s.ackStatus(status)
+				it.Status, err = ackStatus(string(status))
 			}
 			return err
 		case "error":
@@ -367,9 +370,6 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 				}
 				return s.group(group)
 			}
-			if k, _ := s.peek(); k == kindString {
-				return ignored.scan(s)
-			}
 		case "type":
 			if known == ackOperationKeys { // the transaction's scanner has read the first
 				if err := keys.add(8, "type"); err != nil {
@@ -377,6 +377,9 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 				}
 				return s.ignore(depth)
 			}
+		}
+		if k, _ := s.peek(); k == kindString && ignored != nil && variantOf(itemGroupKeys, key) >= 0 {
+			return ignored.scan(s)
 		}
 		return errUnknownKey
 	})
@@ -387,7 +390,7 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 		return it, bad("transactionId of acknowledgment %d is longer than %d bytes", index, MaxTransactionIDBytes)
 	}
 	if it.Error != "" && !hasStatus {
-		s.parser.Warn("an ack with an error but no status completes the message; to fail it, set status to failed")
+		return it, errorWithoutStatus()
 	}
 	if it.HoldPartition && !it.DelayGiven {
 		return it, bad("holdPartition needs delayMs")
@@ -395,91 +398,72 @@ func (s *scanner) ackItemAfter(last *AckItem, known *keySet, index, depth int, g
 	return it, checkRetryDelay(it.Status, it.Delay)
 }
 
-// ackStatus is foldStatus with a warning for a status that it does not know.
-func (s *scanner) ackStatus(text []byte) AckStatus {
-	status := foldStatus(string(text))
-	if status == AckFailed && string(text) != "failed" {
-		s.parser.warnAbout("status", text, func(text string) string {
-			return "is read as failed; " + cmp.Or(intention(text, []string{"completed", "failed", "retry", "dlq"}), "use completed, failed, retry or dlq")
-		})
-	}
-	return status
+func errorWithoutStatus() error {
+	return bad("an ack with an error needs a status; set status to failed, or to completed if the job is done")
 }
 
-// foldStatus is case-sensitive; what it does not know is a failure, so that a typo never completes a message.
-func foldStatus(s string) AckStatus {
-	switch s {
+// otherFailures are further statuses that mean failed, in any letter case. Queen reads every unknown status so.
+var otherFailures = []string{"failed", "fail", "failure", "error", "nack"}
+
+// ackStatus refuses a status that it does not know, because any guess would either lose or repeat a job.
+func ackStatus(text string) (AckStatus, error) {
+	switch text {
 	case "completed", "success", "acked", "ok":
-		return AckCompleted
+		return AckCompleted, nil
+	case "failed":
+		return AckFailed, nil
 	case "retry":
-		return AckRetry
+		return AckRetry, nil
 	case "dlq":
-		return AckDLQ
+		return AckDLQ, nil
 	}
-	return AckFailed
+	if variantOf(otherFailures, text) < 0 {
+		return AckFailed, bad("status must be completed, failed, retry or dlq, in lower case")
+	}
+	return AckFailed, nil
 }
 
-// ScanExtend reads {"seconds":n}; ok is false when the body is absent, empty, malformed or names no whole number of
-// seconds, which all mean the default: published SDKs send no body at all. Less than one second is one; more than a
-// lease can be is InvalidRequest, for the client counts on what it asked for.
+// ScanExtend reads {"seconds":n}. ok is false if the body names no seconds, which means the default: published SDKs send no
+// body, {} or []. Every refusal is InvalidRequest.
 func (p *Parser) ScanExtend(body []byte) (seconds int, ok bool, err error) {
 	seconds, _, err = p.ScanSharedExtend(body)
 	return seconds, seconds > 0, err
 }
 
 // ScanSharedExtend is [Parser.ScanExtend] that also returns the lease ids in "also", without checking that they are UUIDs.
-// seconds is 0 for the default. A list that is too long, or has other values than strings, is InvalidRequest.
+// seconds is 0 for the default.
 func (p *Parser) ScanSharedExtend(body []byte) (seconds int, also []string, err error) {
-	if len(strings.TrimSpace(string(body))) == 0 {
-		return 0, nil, nil
-	}
 	s := p.scanner(body)
 	var keys seen
-	var badList error
-	ok, asked, tooLong := false, false, false
-	err = s.object(extendKeys, 1, func(key []byte) error {
-		if string(key) == "also" {
-			also, badList = s.otherLeases(&keys)
-			return badList
-		}
-		if string(key) != "seconds" {
-			return errUnknownKey
-		}
-		if err := keys.add(0, "seconds"); err != nil {
+	if !s.absent() && !s.emptyArray() && s.literal("null") != nil {
+		err = s.object(extendKeys, 1, func(key []byte) (err error) {
+			switch string(key) {
+			case "also":
+				also, err = s.otherLeases(&keys)
+			case "seconds":
+				seconds, err = s.extension(&keys)
+			default:
+				err = errUnknownKey
+			}
 			return err
-		}
-		k, err := s.peek()
-		if err != nil {
-			return err
-		}
-		if asked = k != kindNull; k != kindNumber {
-			return s.ignore(1)
-		}
-		start := s.i
-		if err := s.number(); err != nil {
-			return err
-		}
-		n, _ := strconv.ParseFloat(string(s.b[start:s.i]), 64) // beyond its range: infinite, with the sign
-		ok = n == math.Trunc(n)
-		if ok && n < 1 {
-			p.Warn("seconds below 1 is read as 1")
-		}
-		tooLong = ok && n > maxOption
-		seconds = int(min(max(n, 1), maxOption))
-		return nil
-	})
-	switch {
-	case badList != nil || errors.Is(err, errAmbiguousKey):
+		})
+	}
+	if err = cmp.Or(err, s.end()); err != nil {
 		return 0, nil, err
-	case err != nil || s.end() != nil || asked && !ok:
-		if asked || err != nil && strings.TrimSpace(string(body)) != "null" {
-			p.Warn("the body is ignored, so the default extension applies; send an object with seconds as a whole number")
-		}
-		return 0, nil, nil
-	case tooLong:
-		return 0, nil, bad("seconds must be at most %d", maxOption)
 	}
 	return seconds, also, nil
+}
+
+// extension consumes the seconds of an extension, or null.
+func (s *scanner) extension(keys *seen) (int, error) {
+	if given, err := s.known(keys, 0, "seconds", kindNumber, "a whole number"); !given {
+		return 0, err
+	}
+	seconds, err := s.integer("seconds")
+	if err != nil || seconds < 1 {
+		return 0, bad("seconds must be a whole number, at least 1 and at most %d", maxOption)
+	}
+	return seconds, nil
 }
 
 // maxOtherLeases lets one extension renew as many leases as one pop can grant.

@@ -100,7 +100,7 @@ func (s *scanner) end() error {
 // object calls each for every member with the scanner at the member's value, which each must consume unless it returns
 // errUnknownKey: then keys decides. depth counts the open arrays and objects, this one included.
 func (s *scanner) object(keys *keySet, depth int, each func(key []byte) error) error {
-	start, hasVariants := s.i, false
+	start, stray := s.i, strayKeys(0)
 	if err := s.open('{'); err != nil {
 		if s.ignore(depth-1) == nil {
 			return bad("unexpected value at position %d: it must be an object", start)
@@ -121,11 +121,11 @@ func (s *scanner) object(keys *keySet, depth int, each func(key []byte) error) e
 			if err != errUnknownKey {
 				return err
 			}
-			variant, err := s.unknown(keys, raw, depth)
+			found, err := s.unknown(keys, raw, depth)
 			if err != nil {
 				return err
 			}
-			hasVariants = hasVariants || variant
+			stray |= found
 		}
 		s.space()
 		if s.i >= len(s.b) {
@@ -136,8 +136,8 @@ func (s *scanner) object(keys *keySet, depth int, each func(key []byte) error) e
 			s.i++
 		case '}':
 			s.i++
-			if hasVariants {
-				return s.variants(start, keys, depth, each)
+			if stray != 0 {
+				return s.checkStrayKeys(stray, start, keys, depth, each)
 			}
 			return nil
 		default:
@@ -306,10 +306,16 @@ func (s *scanner) skip(depth int) ([]byte, error) {
 
 // ignore consumes a value that is not read, or not yet. Its strings need not be valid Unicode.
 func (s *scanner) ignore(depth int) error {
-	s.lenient = true
-	_, err := s.skip(depth)
-	s.lenient = false
+	_, err := s.ignoredValue(depth)
 	return err
+}
+
+// ignoredValue is ignore that returns the text of the value.
+func (s *scanner) ignoredValue(depth int) ([]byte, error) {
+	s.lenient = true
+	value, err := s.skip(depth)
+	s.lenient = false
+	return value, err
 }
 
 // key consumes a member name and its colon. A name may be spelled with escapes; what counts is what it says.

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -14,11 +13,11 @@ var (
 	registrationKeys    = keysOf("name", "source_queue", "config_hash", "sink_queue", "reset")
 	stateRequestKeys    = keysOf("query_id", "partition_id", "keys", "key_prefix", "ripe_at_or_before", "after", "limit")
 	statePartitionsKeys = keysOf("query_id", "after", "limit", "untouched_for_ms")
-	streamClaimKeys     = keysOf("query_id", "partition_ids", "consumer_group", "lease_seconds")
-	cycleKeys           = keysOf("query_id", "partition_id", "consumer_group", "state_ops", "push_items", "ack", "release_lease")
+	streamClaimKeys     = keysOf("query_id", "partition_ids", "consumer_group", "lease_seconds").guarded()
+	cycleKeys           = keysOf("query_id", "partition_id", "consumer_group", "state_ops", "push_items", "ack", "release_lease").guarded()
 	stateOpKeys         = keysOf("key", "type", "value")
-	cycleAckKeys        = lenientKeys("leaseId", "status", "count", "delayMs").ignoring("transactionId")
-	sinkItemKeys        = keysOf(transactionItemKeys.names...).ignoring("link", "messageId")
+	cycleAckKeys        = lenientKeys("leaseId", "status", "count", "delayMs").ignoring("transactionId").guarded()
+	sinkItemKeys        = keysOf(transactionItemKeys.names...).ignoring("link", "messageId").guarded()
 )
 
 // ScanStreamRegistration reads the body of POST /streams/v1/queries.
@@ -91,30 +90,22 @@ func (p *Parser) ScanCycle(body []byte) (Cycle, error) {
 			return err
 		}
 		err := s.fields("ack", cycleAckKeys, 2, 0, &c.Ack.LeaseID, &status, &c.Ack.Count, delay)
-		c.Ack.Completed = s.ackStatus([]byte(status)) == AckCompleted
-		return cmp.Or(err, checkRetryDelay(foldStatus(status), c.Ack.Delay))
+		outcome, badStatus := ackStatus(status)
+		c.Ack.Completed = outcome == AckCompleted
+		return cmp.Or(err, badStatus, checkRetryDelay(outcome, c.Ack.Delay))
 	}
 	err := s.body(cycleKeys, 2, &c.QueryID, &c.PartitionID, &c.Group, state, streamList{MaxPushItems, sinks.sinkItem}, ack, &c.ReleaseLease)
 	c.Pushes, c.Group = sinks.out.Pushes, cmp.Or(c.Group, QueueModeGroup)
 	return c, cmp.Or(err, checkName("consumer_group", c.Group))
 }
 
-// sinkItem reads an item as a transaction does, but skips one whose queue is the empty string.
+// sinkItem reads an item as a transaction does.
 func (t *transactionScanner) sinkItem(index int) error {
 	if err := t.wantObject("item", index); err != nil {
 		return err
 	}
 	t.begin(index, 3)
-	skipped := false
-	err := t.object(sinkItemKeys, 3, func(key []byte) error {
-		if t.space(); string(key) == "queue" && bytes.HasPrefix(t.b[t.i:], []byte(`""`)) {
-			skipped = true
-			t.parser.Warn("an item of push_items with an empty queue is ignored")
-			return t.skipKnown(keyQueue, "queue")
-		}
-		return t.field(key)
-	})
-	if err != nil || skipped {
+	if err := t.object(sinkItemKeys, 3, t.field); err != nil {
 		return err
 	}
 	return t.finish(index)

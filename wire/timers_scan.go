@@ -19,8 +19,9 @@ import (
 const maxInflatedTimerBytes = 4 * MaxTimerPayloadBytes
 
 var (
-	timerBodyKeys = keysOf("operations")
-	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted", "headers", "delaySeconds", "cron", "runAt", "dedupUntil", "replace")
+	timerBodyKeys = keysOf("operations").guarded()
+	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted",
+		"headers", "delaySeconds", "cron", "runAt", "dedupUntil", "replace").guarded()
 
 	serverOwnedTimerKeys = []string{"producerSub", "messageId", "tenant", "tenantId", "deliverAt", "attempts"}
 
@@ -190,21 +191,22 @@ func (t *timerScanner) delay() error {
 	return nil
 }
 
+const runAtRule = "runAt must be a time with its zone, such as 2030-01-24T09:00:00Z"
+
 // finish validates the operation as a whole.
 func (t *timerScanner) finish() error {
 	op := &t.op
 	// SDKs of 0.10.0 send pushUnique for a push with dedupUntil or replace.
 	op.Cancel, op.Push = t.verb == "cancel", t.verb == "push" || t.verb == "pushUnique"
 	if !op.Push && (op.DedupUntil != "" || op.Replace) {
-		t.parser.Warn("dedupUntil and replace are ignored unless op is push")
-		op.DedupUntil, op.Replace = "", false
+		return t.refuse("malformed", "dedupUntil and replace need the op push")
 	}
 	if op.Push {
 		if err := t.finishPush(); err != nil {
 			return err
 		}
-	} else if t.runAt != nil && (op.Cancel || !t.parseTime()) {
-		t.parser.ignored("field", []byte("runAt"), "it must be the time of a schedule or a push, with its zone")
+	} else if t.runAt != nil && !op.Cancel && !t.parseTime() {
+		return t.refuse("delay_required", runAtRule)
 	}
 	err := cmp.Or(checkName("queue", op.Queue), checkName("timerKey", op.Key), checkName("partition", op.Partition),
 		checkTransactionID("txn", t.index, op.TransactionID))
@@ -241,7 +243,7 @@ func (t *timerScanner) finishPush() error {
 	}
 	t.op.Key = DelayedPushKey(t.op.Partition, string(t.op.TransactionID))
 	if !t.hasDelay && !t.parseTime() {
-		return t.refuse("delay_required", "runAt must be a time with its zone, such as 2030-01-24T09:00:00Z")
+		return t.refuse("delay_required", runAtRule)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 // ScanTransaction reads {"operations":[…],"requiredLeases":[…]}. Payloads alias the body.
 //
-// A push is {"type":"push","items":[…]} or the fields of one item beside type; with items, such fields mean nothing.
+// A push is {"type":"push","items":[…]} or the fields of one item beside type; with items, those that matter are refused.
 // In an item "data" is another name of payload, which wins, and a traceId that is no UUID is dropped. An ack is
 // {"type":"ack"} with the fields of an acknowledgement and a consumerGroup of its own. The optional arrays kv and timers
 // hold riders. An unknown type and an empty transaction are refused. Every refusal is an *Error with the members of a
@@ -70,11 +70,11 @@ func asTransactionError(err error) *Error {
 }
 
 var (
-	transactionKeys     = keysOf("operations", "requiredLeases", "kv", "timers")
+	transactionKeys     = keysOf("operations", "requiredLeases", "kv", "timers").guarded()
 	operationKeys       = lenientKeys("type")
-	ackOperationKeys    = lenientKeys(ackKeys.names...).ignoring("type")
-	pushOperationKeys   = keysOf("type", "items", "queue", "partition", "transactionId", "payload", "data", "traceId", "headers", "dedupUntil")
-	transactionItemKeys = keysOf("queue", "partition", "transactionId", "payload", "data", "traceId", "headers", "dedupUntil")
+	ackOperationKeys    = lenientKeys(ackKeys.names...).ignoring("type").guarded()
+	pushOperationKeys   = keysOf(append([]string{"type", "items"}, transactionItemKeys.names...)...).guarded()
+	transactionItemKeys = keysOf("queue", "partition", "transactionId", "payload", "data", "traceId", "headers", "dedupUntil").guarded()
 )
 
 // Bits of the known keys of the body.
@@ -239,6 +239,9 @@ func (t *transactionScanner) pushOperation() error {
 		}
 		return t.field(key)
 	})
+	if err == nil && listed && t.hasItemFields() {
+		return bad("partition, transactionId, dedupUntil and payload of a push operation with items belong in each item")
+	}
 	if listed && t.push.keys&^(1<<keyType|1<<keyItems) != 0 {
 		t.parser.Warn("the fields beside the items of a push operation are ignored; they belong in each item")
 	}
@@ -246,6 +249,13 @@ func (t *transactionScanner) pushOperation() error {
 		return err
 	}
 	return t.finish(flat)
+}
+
+// hasItemFields reports whether the flat form of a push has a payload, or says where or how often it runs.
+func (t *transactionScanner) hasItemFields() bool {
+	it := &t.push.it
+	given := func(value []byte) bool { return value != nil && string(value) != "null" }
+	return it.Partition != DefaultPartition || it.TransactionID != nil || it.DedupUntil != "" || given(it.Payload) || given(t.data)
 }
 
 func (t *transactionScanner) skipKnown(bit uint, name string) error {
@@ -338,7 +348,9 @@ func (t *transactionScanner) finish(index int) error {
 	default:
 		p.it.Payload = []byte("{}")
 	}
-	p.checkDedupUntil()
+	if err := p.checkDedupUntil(); err != nil {
+		return err
+	}
 	t.out.Pushes = appendExpecting(t.out.Pushes, TransactionPush{PushItem: p.it, TraceID: t.traceID}, t.similarLeft(t.start))
 	return nil
 }

@@ -23,10 +23,10 @@ func (s *scanner) dedupUntil(index int) (DedupUntil, error) {
 	return until, err
 }
 
-// checkDedupUntil drops the option from a complete item that has no id.
-func (p *pushScanner) checkDedupUntil() {
+// checkDedupUntil refuses the option on a complete item that has no id.
+func (p *pushScanner) checkDedupUntil() error {
 	if p.it.DedupUntil != "" && p.it.TransactionID == nil {
-		p.parser.ignored("field", []byte("dedupUntil"), "the item has no transactionId")
-		p.it.DedupUntil = ""
+		return bad("dedupUntil of item %d needs a transactionId", p.index)
 	}
+	return nil
 }

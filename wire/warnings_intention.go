@@ -7,47 +7,20 @@ import (
 )
 
 // foreignNames lists names from other queues and other routes. A row applies to an object or a query that has the key
-// known. Without advice of its own, it suggests that key. The first matching row wins.
+// known. Without advice of its own, it suggests that key. The first matching row wins. Names that are refused are in mistakes.
 var foreignNames = []struct{ names, known, advice string }{
-	{"success ok failed failure nack result outcome state type", "leaseId", "status decides the outcome, and an ack without it completes the message"},
-	{"status error leaseId holdPartition", "acknowledgments", "it belongs in each acknowledgment"},
-	{"queue partition transactionId headers dedupUntil", "items", "it belongs in each item"},
-	{"group groupId groupName consumer", "consumerGroup", ""},
-	{"group consumerGroup", "partitionId", "consumerGroup belongs beside acknowledgments"},
-	{delayNames + " retryAfter retryDelay", "delayMs", ""},
-	{delayNames, "delayedProcessing", ""},
-	{delayNames, "payload", delayAdvice},
-	{delayNames, "items", delayAdvice},
-	{"priority", "payload", "push urgent jobs to a partition of their own, or to another queue"},
-	{"ttl ttlSeconds retryLimit maxRetries attempts", "payload", "retention and retries are options of the queue"},
-	{"jobId", "txn", "did you mean txn? " + reuseAdvice},
-	{"jobId", "dedupUntil", "did you mean transactionId? " + reuseAdvice},
-	{"replace", "dedupUntil", "only a delayed push can replace a job; use POST /api/v1/timers"},
-	{"id jobId messageId dedupId deduplicationId idempotencyKey", "transactionId", ""},
-	{"key partitionKey orderingKey messageGroupId", "partition", ""},
+	{"queue headers", "items", "it belongs in each item"},
+	{groupNames, "consumerGroup", ""},
+	{idNames, "transactionId", ""},
 	{"data body message value", "payload", ""},
 	{"topic", "queue", ""},
-	{"maxRetries retries maxAttempts attempts", "retryLimit", ""},
-	{"visibilityTimeout leaseSeconds timeout", "leaseTime", ""},
-	{"visibilityTimeout leaseTime lease", "leaseSeconds", ""},
-	{"leaseSeconds leaseTime duration", "seconds", ""},
-	{"backoff backoffMs", "retryBackoffMs", ""},
-	{"limiter throttle", "rateLimit", ""},
-	{"dlq", "deadLetterQueue", ""},
-	{"encrypted", "encryptionEnabled", ""},
-	{"ordered fifo", "unordered", "a queue is ordered unless unordered is true"},
-	{"limit count max maxMessages", "batch", ""},
 	{"waitMs waitSeconds waitTimeSeconds", "timeout", "set wait=true, and timeout in milliseconds"},
-	{"queue partition", "partitions", "a pop names its queue and partition in the path"},
 	{"count size pageSize perPage", "limit", ""},
 	{"ttl expiresIn", "ttlSeconds", ""},
 }
 
-const (
-	delayNames  = "delay delayMs delaySeconds runAt deliverAt scheduledAt"
-	reuseAdvice = "To reuse an id once its job has started or finished, also set dedupUntil"
-	delayAdvice = "to deliver a message later, use POST /api/v1/timers"
-)
+// allowedTypos is the largest edit distance at which a name of the given length counts as a misspelling.
+func allowedTypos(length int) int { return min(2, length/3) }
 
 // intention returns advice on a name that is none of the known ones, or "" if nothing comes close.
 func intention(name string, known []string) string {
@@ -56,12 +29,9 @@ func intention(name string, known []string) string {
 			return cmp.Or(row.advice, "did you mean "+row.known+"?")
 		}
 	}
-	const (
-		maxTypos  = 2
-		minPrefix = 4
-	)
+	const minPrefix = 4
 	name = strings.ToLower(name)
-	byPrefix, byTypos, allowed := "", "", min(maxTypos, len(name)/3)
+	byPrefix, byTypos, allowed := "", "", allowedTypos(len(name))
 	for _, candidate := range known {
 		lower := strings.ToLower(candidate)
 		if n := min(len(name), len(lower)); n >= minPrefix && name[:n] == lower[:n] {
@@ -79,7 +49,7 @@ func intention(name string, known []string) string {
 
 // editDistance counts the insertions, deletions, replacements and swaps of adjacent bytes that turn a into b. It reads only
 // the first maxQuotedBytes of a.
-func editDistance(a, b string) int {
+func editDistance[T string | []byte](a T, b string) int {
 	a = a[:min(len(a), maxQuotedBytes)]
 	var older, previous, row [maxQuotedBytes + 1]int
 	for i := range row {

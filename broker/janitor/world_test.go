@@ -79,7 +79,7 @@ func (w *world) queue(name, options string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	if _, err := w.Configure(w.t.Context(), w.tenant, &req, wire.ConfigureReplace, store.Caps{}); err != nil {
+	if _, err := w.Configure(w.t.Context(), w.tenant, &req, store.Caps{}); err != nil {
 		w.t.Fatal(err)
 	}
 }

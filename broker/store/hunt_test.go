@@ -241,7 +241,7 @@ var writers = map[string]func(h *hunter) error{
 		if h.IntN(4) == 0 { // until the queue is deleted
 			body = `{"queue":"sales.q","mode":"merge","options":{"unordered":true,"maxBatch":3}}`
 		}
-		return only(h.db.Configure(h.ctx, h.tenant, configure(h.t, body), wire.ConfigureMerge, Caps{}))
+		return only(h.db.Configure(h.ctx, h.tenant, configure(h.t, body), Caps{}))
 	},
 	"DeadLetterHead": func(h *hunter) error {
 		for _, p := range h.partitions() {

@@ -32,9 +32,9 @@ func (w *world) newCaller(tenant uuid.UUID, name string) *caller {
 	own := *w
 	own.tenant = tenant
 	c := &caller{world: &own}
-	c.q = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, fmt.Sprintf(`{"queue":%q}`, name)), wire.ConfigureMerge, Caps{}))
+	c.q = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, fmt.Sprintf(`{"queue":%q}`, name)), Caps{}))
 	jobs := fmt.Sprintf(`{"queue":"%s-jobs","unordered":true,"maxLeases":1}`, name)
-	c.jobQueue = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, jobs), wire.ConfigureMerge, Caps{}))
+	c.jobQueue = *noError(w.store.Configure(w.ctx, tenant, configure(w.t, jobs), Caps{}))
 	c.q.Incarnation, c.jobQueue.Incarnation = w.incarnation(), w.incarnation()
 	ps := noError(w.store.Provision(w.ctx, tenant, []Pair{{name, "p"}, {name + "-jobs", "p"}, {name, "idle"}, {name, "source"}}, Caps{}))
 	c.p, c.jobs, c.idle, c.source = ps[0], ps[1], ps[2], ps[3]

@@ -77,15 +77,15 @@ func (s *Store) LookupQueue(ctx context.Context, tenant uuid.UUID, queue string)
 
 var wakeWaitingGroups = statement(`SELECT queen.wake_waiting_groups($1)`)
 
-// Configure creates the queue with its Default partition, or rewrites its options, and returns the result. absent is
-// what a request without a mode means; a new queue starts from the defaults of configure in both modes. What comes out
+// Configure creates the queue with its Default partition, or rewrites its options, and returns the result.
+// A new queue starts from the defaults of configure in both modes. What comes out
 // without retention is the business of caps.Unbounded. Errors: wire.QuotaExceeded with Limit queues or retention,
 // wire.InvalidRequest for options that no queue can have, wire.Conflict if unordered cannot be changed or a Kafka topic
 // must keep its messages; nothing changed then.
 //
 // Once it returns with EncryptionEnabled set, no plaintext is stored in the queue any more, whatever other brokers
 // believe: it waits for the pushes under way on each partition.
-func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, absent wire.ConfigureMode, caps Caps) (*Queue, error) {
+func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, caps Caps) (*Queue, error) {
 	var q *Queue
 	counts := caps
 	counts.Unbounded = Unbounded{} // judged below, with the options that the request gives
@@ -104,11 +104,14 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 		if created > 0 {
 			stored = wire.DefaultOptions()
 		}
-		q.Options = req.Apply(stored, wire.DefaultOptions(), absent)
+		q.Options = req.Apply(stored, wire.DefaultOptions())
 		if !req.NamesRetention() && stored.CleanupPolicy == "" {
 			caps.applyDefaultRetention(&q.Options, &stored, created > 0)
 		}
 		if err := caps.limitRetention(q); err != nil {
+			return err
+		}
+		if err := caps.Unbounded.checkResumed(&q.Options, &stored); err != nil {
 			return err
 		}
 		if err := checkRange(&q.Options); err != nil {
@@ -142,8 +145,8 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 	return q, nil
 }
 
-// applyDefaultRetention gives a new queue the plan's completed retention. It also keeps a replacing configure, which many
-// programs send at every start, from switching it off. An existing queue never gains or shortens a retention this way.
+// applyDefaultRetention gives a new queue the plan's completed retention. It also keeps a replacing configure
+// from switching it off. An existing queue never gains or shortens a retention this way.
 func (c *Caps) applyDefaultRetention(o, stored *wire.QueueOptions, created bool) {
 	dropped := stored.RetentionEnabled && stored.CompletedRetentionSeconds > 0 && !o.RetentionEnabled
 	if c.CompletedRetention > 0 && (created || dropped) {

@@ -17,7 +17,8 @@ func TestConfigure(t *testing.T) {
 	t.Parallel()
 	w := newWriter(t)
 	w.partition("pushed.task", "p")
-	if _, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"stored","options":{"retryLimit":9,"priority":4}}`), wire.ConfigureReplace, Caps{}); err != nil {
+	first := configure(t, `{"queue":"stored","options":{"retryLimit":9,"priority":4}}`)
+	if _, err := w.Configure(t.Context(), w.tenant, first, Caps{}); err != nil {
 		t.Fatal(err)
 	}
 	want := func(change func(*wire.QueueOptions)) wire.QueueOptions {
@@ -31,9 +32,12 @@ func TestConfigure(t *testing.T) {
 	}{
 		{"a new queue has the defaults of configure", `{"queue":"new"}`, want(func(*wire.QueueOptions) {})},
 		{"also when it is merged", `{"queue":"new2","mode":"merge"}`, want(func(*wire.QueueOptions) {})},
-		{"merge keeps what is stored", `{"queue":"stored","mode":"merge","options":{"priority":5}}`, want(func(o *wire.QueueOptions) { o.RetryLimit, o.Priority = 9, 5 })},
+		{
+			"merge keeps what is stored", `{"queue":"stored","options":{"priority":5}}`,
+			want(func(o *wire.QueueOptions) { o.RetryLimit, o.Priority = 9, 5 }),
+		},
 		{"null restores a default", `{"queue":"stored","mode":"merge","options":{"retryLimit":null}}`, want(func(o *wire.QueueOptions) { o.Priority = 5 })},
-		{"replace forgets what it does not name", `{"queue":"stored","options":{"ttl":7}}`, want(func(o *wire.QueueOptions) { o.TTL = 7 })},
+		{"replace forgets what it does not name", `{"queue":"stored","mode":"replace","ttl":7}`, want(func(o *wire.QueueOptions) { o.TTL = 7 })},
 		{"merge keeps the lease of a push", `{"queue":"pushed.task","mode":"merge"}`, want(func(o *wire.QueueOptions) { o.LeaseTime, o.Namespace, o.Task = 60, "pushed", "task" })},
 		{"every option is stored", `{"queue":"all","namespace":"n","task":"t","options":{"leaseTime":1,"retryLimit":2,"retryDelay":3,"priority":4,"maxSize":5,
 			"ttl":6,"deadLetterQueue":false,"dlqAfterMaxRetries":false,"delayedProcessing":7,"windowBuffer":8,"retentionEnabled":true,"retentionSeconds":9,
@@ -45,7 +49,7 @@ func TestConfigure(t *testing.T) {
 		}},
 	} {
 		req := configure(t, c.body)
-		got, err := w.Configure(t.Context(), w.tenant, req, wire.ConfigureReplace, Caps{})
+		got, err := w.Configure(t.Context(), w.tenant, req, Caps{})
 		if err != nil {
 			t.Fatalf("%s: %v", c.rule, err)
 		}
@@ -72,13 +76,13 @@ func TestConfigureObeysTheCapOfQueues(t *testing.T) {
 	t.Parallel()
 	w := newWriter(t)
 	caps := Caps{MaxQueues: ptr(int64(1)), MaxPartitions: ptr(int64(0))}
-	if _, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"a"}`), "", caps); err != nil {
+	if _, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"a"}`), caps); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"a","options":{"ttl":1}}`), "", caps); err != nil {
+	if _, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"a","options":{"ttl":1}}`), caps); err != nil {
 		t.Errorf("rewriting a queue that exists: %v", err)
 	}
-	_, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"b"}`), "", caps)
+	_, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"b"}`), caps)
 	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.QuotaExceeded || e.Limit.Name != "queues" {
 		t.Errorf("a second queue: got %v", err)
 	}

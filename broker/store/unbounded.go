@@ -35,6 +35,19 @@ func (u Unbounded) apply(queue string, o *wire.QueueOptions) error {
 	return nil
 }
 
+// checkResumed refuses to switch on a stored retention above the ceiling. A gateway sees only the periods that a request names.
+func (u Unbounded) checkResumed(o, stored *wire.QueueOptions) error {
+	resumed := o.RetentionEnabled && !stored.RetentionEnabled && o.RetentionSeconds == stored.RetentionSeconds
+	if !resumed || u.Ceiling <= 0 || int64(o.RetentionSeconds) <= u.Ceiling {
+		return nil
+	}
+	return &wire.Error{
+		Code:   wire.QuotaExceeded,
+		Detail: fmt.Sprintf("the stored retentionSeconds is above the plan's ceiling of %d; send a shorter one", u.Ceiling),
+		Limit:  &wire.Limit{Name: "retention", Limit: float64(u.Ceiling), Used: float64(o.RetentionSeconds), Unit: "seconds"},
+	}
+}
+
 // refuse is 403 with both numbers: what the queue would have, and what the plan allows.
 func (u Unbounded) refuse(queue string) error {
 	return &wire.Error{

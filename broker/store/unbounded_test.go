@@ -43,7 +43,7 @@ func TestUnboundedRetention(t *testing.T) {
 			if c.body == "" {
 				_, err = w.Provision(t.Context(), w.tenant, []Pair{{"q", "p"}}, caps)
 			} else {
-				_, err = w.Configure(t.Context(), w.tenant, configure(t, c.body), wire.ConfigureReplace, caps)
+				_, err = w.Configure(t.Context(), w.tenant, configure(t, c.body), caps)
 			}
 			q, lookErr := w.LookupQueue(t.Context(), w.tenant, "q")
 			if lookErr != nil {
@@ -77,7 +77,7 @@ func TestUnboundedRetentionLeavesQueuesThatExist(t *testing.T) {
 	if _, err := w.Provision(t.Context(), w.tenant, []Pair{{"old", "another"}}, caps); err != nil {
 		t.Fatal(err)
 	}
-	_, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"old","mode":"merge","options":{"priority":1}}`), "", caps)
+	_, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"old","mode":"merge","options":{"priority":1}}`), caps)
 	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Limit == nil || e.Limit.Name != "retention" {
 		t.Errorf("a configure that leaves it without retention got %v", err)
 	}
@@ -92,6 +92,27 @@ func TestAKafkaTopicGetsTheDefaultRetentionUnlessItHasItsOwn(t *testing.T) {
 		}
 		if q, err := w.LookupQueue(t.Context(), w.tenant, topic.Queue); err != nil || !q.Options.RetentionEnabled || q.Options.CompletedRetentionSeconds != want {
 			t.Errorf("got %+v, %v; want a completed retention of %d", q, err, want)
+		}
+	}
+}
+
+func TestAMergeCannotSwitchOnARetentionAboveTheCeiling(t *testing.T) {
+	t.Parallel()
+	w := newWriter(t)
+	limited := Caps{Unbounded: Unbounded{Ceiling: 600}}
+	for _, step := range []struct {
+		options string
+		caps    Caps
+		refused bool
+	}{
+		{`"retentionSeconds":900`, Caps{}, false},
+		{`"retentionEnabled":true`, limited, true},
+		{`"retentionEnabled":true`, Caps{}, false},
+		{`"leaseTime":5`, limited, false}, // a lower plan does not block other changes
+	} {
+		_, err := w.Configure(t.Context(), w.tenant, configure(t, `{"queue":"q",`+step.options+`}`), step.caps)
+		if (err != nil) != step.refused || err != nil && wire.AsError(err).Code != wire.QuotaExceeded {
+			t.Errorf("%s: got %v, want refused: %t", step.options, err, step.refused)
 		}
 	}
 }

@@ -140,7 +140,7 @@ func (w *world) fill(name string) tenancy {
 	must(w.store.SampleBacklog(w.ctx, of.id))
 	must(w.applyTimers(scheduleCall(ps[0], time.Hour, "k"))[0].Err)
 	must(sub.runKV(putKey("k")).Err)
-	_, err = w.store.Configure(w.ctx, of.id, configure(w.t, `{"queue":"jobs","unordered":true}`), wire.ConfigureMerge, Caps{})
+	_, err = w.store.Configure(w.ctx, of.id, configure(w.t, `{"queue":"jobs","unordered":true}`), Caps{})
 	must(err)
 	jobs, err := w.store.Provision(w.ctx, of.id, []Pair{{"jobs", wire.DefaultPartition}}, Caps{})
 	must(err)

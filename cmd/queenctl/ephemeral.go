@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -111,7 +112,7 @@ type ephemeralFlags struct {
 	policy                                                                 *string
 }
 
-// applyTo keeps the options that are not given, which the server would reset.
+// applyTo keeps the options that are not given, which a server of 0.10.0 would reset.
 func (f ephemeralFlags) applyTo(o wire.EphemeralOptions) wire.EphemeralOptions {
 	for option, given := range map[*int]*int{
 		&o.MaxLength: f.maxLength, &o.MaxBytes: f.maxBytes, &o.TTLSeconds: f.ttl, &o.LeaseSeconds: f.lease,
@@ -124,6 +125,8 @@ func (f ephemeralFlags) applyTo(o wire.EphemeralOptions) wire.EphemeralOptions {
 	if f.policy != nil {
 		o.Policy = *f.policy
 	}
+	o.TTLSeconds = cmp.Or(o.TTLSeconds, -1) // Configure would take zero as unchanged
+	o.Window.Millis = cmp.Or(o.Window.Millis, -1)
 	return o
 }
 

@@ -10,6 +10,8 @@ func TestEphemeral(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	c.prints(`"ttlSeconds": 600`, "ephemeral", "configure", "a/b", "--ttl", "10m", "--max-length", "2", "--policy", "dropOldest", "--json")
+	c.prints(`"ttlSeconds": 600`, "ephemeral", "configure", "a/b", "--lease", "1m", "--json")
+	c.prints(`"ttlSeconds": 0`, "ephemeral", "configure", "a/b", "--ttl", "0", "--json")
 	c.fails("message 2 is not JSON", "ephemeral", "push", "a/b", "1", "{")
 	c.prints("Pushed 2 messages", "ephemeral", "push", "a/b", "1", "12345678901234567890")
 	c.ok("ephemeral", "push", "a/b", "3")

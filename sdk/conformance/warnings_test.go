@@ -9,7 +9,7 @@ import (
 // serverWarnings adds a mistake to every pop. Acks then get more warnings than a client keeps, and some that are unfit to print.
 func serverWarnings(s *session) {
 	s.inject("/pop", always, func(x *exchange, forward func()) {
-		x.uri += "&bacth=5"
+		x.uri += "&wiat=5"
 		forward()
 	})
 	s.inject("/ack", always, func(x *exchange, forward func()) {
@@ -29,7 +29,7 @@ func serverWarnings(s *session) {
 	for _, e := range c.Events("log") {
 		log.WriteString(e.Text + "\n")
 	}
-	linked := "'bacth' is ignored; did you mean batch? (see " + s.url + "/docs/reference/warnings)" // the injected ones have no Link
+	linked := "'wiat' is ignored; did you mean wait? (see " + s.url + "/docs/reference/warnings)" // the injected ones have no Link
 	for text, want := range map[string]int{linked: 1, "(see ": 1, "warning: m0": 1, "unfit": 0, "server warning: ": 100} {
 		equal(s, "log lines with "+text, strings.Count(log.String(), text), want)
 	}

@@ -84,8 +84,8 @@ func TestTheEndOfEncryptionIsAudited(t *testing.T) {
 		caller      adminClient
 		queue, rest string
 	}{
-		{app, "omitted", `"leaseTime": 30`},
-		{app, "merged", `"mode": "merge", "leaseTime": 30`},
+		{app, "omitted", `"mode": "replace", "leaseTime": 30`},
+		{app, "merged", `"leaseTime": 30`},
 		{app, `"encryptionEnded":true`, `"encryptionEnabled": true`},
 		{op.scopedToken(slug, "configuration"), "explicit", `"mode": "merge", "encryptionEnabled": false`},
 	} {

@@ -26,10 +26,10 @@ func TestAPlansDefaultRetention(t *testing.T) {
 		completed int
 	}{
 		{`{"queue":"old"}`, false, 0},
-		{`{"queue":"pushed","leaseTime":5}`, true, 600},
+		{`{"queue":"pushed","mode":"replace"}`, true, 600},
 		{`{"queue":"pushed","mode":"merge","completedRetentionSeconds":7}`, true, 7},
 		{`{"queue":"pushed","mode":"merge"}`, true, 7},
-		{`{"queue":"pushed","retentionEnabled":false}`, false, 0},
+		{`{"queue":"pushed","mode":"replace","retentionEnabled":false}`, false, 0},
 		{`{"queue":"pushed"}`, false, 0},
 		{`{"queue":"replaced"}`, true, 600},
 		{`{"queue":"merged","mode":"merge"}`, true, 600},
@@ -38,25 +38,6 @@ func TestAPlansDefaultRetention(t *testing.T) {
 		{`{"queue":"by-age","mode":"merge","retentionEnabled":true,"retentionSeconds":5}`, true, 0},
 	} {
 		app.want(200, configureRoute, step.body).has(`{"options":{"retentionEnabled":%t,"completedRetentionSeconds":%d}}`, step.enabled, step.completed)
-	}
-}
-
-func TestConfigureWarnsWhenAnOmissionEndsRetention(t *testing.T) {
-	t.Parallel()
-	app := shared(t).newCluster(t, "").asTenant(t)
-	for options, warns := range map[string]bool{
-		`"leaseTime":5`:                  true,
-		`"completedRetentionSeconds":60`: true,
-		`"retentionEnabled":true`:        true,
-		`"retentionEnabled":false`:       false,
-		`"completedRetentionSeconds":0`:  false,
-		`"mode":"merge"`:                 false,
-	} {
-		app.want(200, configureRoute, `{"queue":"q","retentionEnabled":true,"completedRetentionSeconds":60}`)
-		body := string(app.want(200, configureRoute, `{"queue":"q",`+options+`}`).body)
-		if strings.Contains(body, "completedRetentionSeconds is now off") != warns {
-			t.Errorf("%s: got %s, want a warning: %t", options, body, warns)
-		}
 	}
 }
 

@@ -16,7 +16,7 @@ func TestEveryGatewayRouteWarnsOrRefuses(t *testing.T) {
 	routetest.WantNothingIgnored(t, c.gateway(), func(r *wire.Route) bool { return r.Class != wire.ClassBlocked })
 }
 
-func TestMistakesKeepTheirResultsAndGetWarnings(t *testing.T) {
+func TestMistakesAreRefusedOrGetWarnings(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, `{}`)
 	c.push(t, items("q", "a", "t", 2))
@@ -27,27 +27,33 @@ func TestMistakesKeepTheirResultsAndGetWarnings(t *testing.T) {
 		status          int
 		result, warning string
 	}{
-		{`POST /ack?next=true&queue=idle&wait=true&timeout=300 ` + ack + `"t-0","success":false}`, 200, `"success":true`, "field 'success' is ignored"},
-		{`POST /ack ` + ack + `"t-1","status":"Completed"}`, 200, `"success":true`, "did you mean completed?"},
+		{`POST /ack ` + ack + `"t-0","success":false}`, 400, "field 'success' is not supported", ""},
+		{`POST /ack ` + ack + `"t-1","status":"Completed"}`, 400, "status must be", ""},
+		{`POST /ack?next=true&queue=q&group=g ` + ack + `"t-1"}`, 400, "use consumerGroup", ""},
+		{"GET /resources/queues/q/depth", 200, `"pending":2`, ""},
+		{`POST /ack?next=true&queue=idle&wait=true&timeout=300 ` + ack + `"t-0","success":true}`, 200, `"success":true`, "'success' is ignored"},
 		{"GET /resources/queues/q/depth", 200, `"pending":1`, ""},
-		{"GET /pop/queue/q?group=billing&wait=true", 200, `"consumerGroup":"__QUEUE_MODE__"`, "did you mean consumerGroup?"},
+		{"GET /pop/queue/q?group=billing&wait=true", 400, "use consumerGroup", ""},
 		{"GET /pop/queue/q?consumerGroup=billing&subscriptionMode=all", 200, `"consumerGroup":"billing"`, ""},
 		{"GET /resources/queues/q/depth?consumerGroup=billing", 200, `"group":"billing"`, ""},
 		{"GET /resources/queues/q/depth?consumerGroup=other&group=billing", 200, `"group":"billing"`, "'consumerGroup' is ignored"},
-		{"GET /pop/queue/idle?wait=true&timeout=1500&bacth=1", 204, "", "did you mean batch?"},
-		{`POST /push {"items":[{"queue":"late","payload":1,"delayMs":600000}]}`, 201, "queued", "/timers"},
-		{"GET /pop/queue/late", 200, `"data":1`, ""},
-		{"POST /consumer-groups/billing/queues/q/seek {}", 200, `"warnings":["no target`, "no target"},
-		{configure + `"options":{"encryption":true}}`, 200, `"warnings":["field 'encryption'`, "did you mean encryptionEnabled?"},
+		{"GET /pop/queue/idle?wait=true&timeout=1500&wiat=1", 204, "", "did you mean wait?"},
+		{`POST /push {"items":[{"queue":"late","payload":0},{"queue":"late","payload":1,"delayMs":600000}]}`, 400, "/timers", ""},
+		{"GET /resources/queues/late", 404, "", ""},
+		{"POST /consumer-groups/billing/queues/q/seek {}", 400, "toEnd=true", ""},
+		{"GET /resources/queues/q/depth?consumerGroup=billing", 200, `"pending":2`, ""},
+		{configure + `"options":{"encryption":true}}`, 400, "use encryptionEnabled", ""},
+		{configure + `"options":{"colour":true}}`, 200, `"warnings":["field 'colour'`, "is ignored"},
 		{configure + `"options":{"retentionSeconds":3600}}`, 200, `"retentionEnabled":false`, "retentionSeconds has no effect"},
 		{`POST /configure {"queue":"d","completedRetentionSeconds":3600}`, 200, `"warnings":[`, "completedRetentionSeconds has no effect"},
 		{`POST /configure {"queue":"e","retentionEnabled":true}`, 200, "", "retentionEnabled has no effect"},
 		{configure + `"retentionEnabled":false,"retentionSeconds":60,"leaseTime":"30"}`, 200, `"leaseTime":30,`, ""},
 		{configure + `"mode":"merge","retentionEnabled":"true"}`, 200, `"retentionEnabled":true`, ""},
 		{configure + `"mode":"merge","retentionSeconds":120}`, 200, "", ""},
-		{configure + `"retentionEnabled":true,"retentionSeconds":120}`, 200, `"leaseTime":300,`, "which changed leaseTime;"},
+		{configure + `"retentionEnabled":true,"retentionSeconds":120}`, 200, `"leaseTime":30,`, ""},
 		{configure + `"encryptionEnabled":true,"retentionEnabled":false,"retentionSeconds":0}`, 200, "", ""},
-		{configure + `"leaseTime":30}`, 200, `"encryptionEnded":true`, "encryptionEnabled is now off"},
+		{configure + `"leaseTime":30}`, 200, `"encryptionEnabled":true`, ""},
+		{configure + `"mode":"replace"}`, 200, `"encryptionEnded":true`, ""},
 	} {
 		f := append(strings.SplitN(step.request, " ", 3), "")
 		r := c.call(t, f[0], "/api/v1"+f[1], f[2])
@@ -59,7 +65,7 @@ func TestMistakesKeepTheirResultsAndGetWarnings(t *testing.T) {
 			t.Errorf("%s: got warnings %q, want %q", step.request, got, step.warning)
 		}
 	}
-	r := c.call(t, "GET", "/api/v1/pop/queue/q?bacth=1", "", header("Authorization", ""))
+	r := c.call(t, "GET", "/api/v1/pop/queue/q?wiat=1", "", header("Authorization", ""))
 	if got := r.header.Get(wire.HeaderWarning); r.status != 401 || got != "" {
 		t.Errorf("without a key: got %d and the warning %q, want 401 and none", r.status, got)
 	}

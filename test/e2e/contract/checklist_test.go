@@ -29,7 +29,7 @@ var checklist = []struct {
 	{"consumerGroup null is __QUEUE_MODE__", testNullGroup},
 	{"extending an unknown lease is 200 success:false with three nulls, a known one three equal times, never shorter", testExtend},
 	{"transactions: duplicates undo all, requiredLeases alone, Go and JS bodies, riders are refused", testTransactions},
-	{"configure replaces unless mode is merge, null resets one, the reply has no error", testConfigure},
+	{"configure merges unless mode is replace, null resets one, the reply has no error", testConfigure},
 	{"DELETE of a missing queue is 200 deleted:false without error", testDeleteMissingQueue},
 	{"a new group sees what is new, a later partition from its start, all reads history, queue mode always all", testSubscriptions},
 	{"consumer-groups and lagging are bare arrays, lagging is snake_case and not shadowed by a group", testGroupLists},

@@ -75,14 +75,13 @@ func testBodylessPosts(t *testing.T, s *service) {
 		{"/api/v1/lease/" + lease.LeaseID + "/extend", `"success":true`},
 		{fmt.Sprintf("/api/v1/messages/%s/%s/retry", letter["partitionId"], letter["transactionId"]), `"result":"moved"`},
 		{"/api/v1/stats/refresh", `{`},
-		{"/api/v1/consumer-groups/h/queues/bodyless/seek", `"seekToEnd":true`},
 		{"/api/v1/consumer-groups/h/queues/bodyless/partitions/Default/seek", `"seekToEnd":true`},
 	} {
 		for _, length := range []string{"", "Content-Length: 0\r\n"} {
 			if strings.HasSuffix(c.path, "/retry") && length != "" {
 				continue // the letter is gone with the first
 			}
-			r := s.raw("POST " + c.path + " HTTP/1.1\r\nHost: broker\r\nUser-Agent: python-httpx/0.27\r\nAccept: */*\r\n" + length + "\r\n")[0]
+			r := s.raw("POST " + c.path + " HTTP/1.1\r\nHost: localhost\r\nUser-Agent: python-httpx/0.27\r\nAccept: */*\r\n" + length + "\r\n")[0]
 			if r.status != 200 || !strings.Contains(r.body, c.want) {
 				t.Errorf("%s %q: %d %s", c.path, length, r.status, r.body)
 			}
@@ -92,8 +91,8 @@ func testBodylessPosts(t *testing.T, s *service) {
 
 func testEmptyPop(t *testing.T, s *service) {
 	s.push("empty", "Default", "a")
-	pop := "GET /api/v1/pop/queue/empty?wait=false&autoAck=true HTTP/1.1\r\nHost: broker\r\n\r\n"
-	got := s.raw(pop, pop, "GET /health HTTP/1.1\r\nHost: broker\r\n\r\n")
+	pop := "GET /api/v1/pop/queue/empty?wait=false&autoAck=true HTTP/1.1\r\nHost: localhost\r\n\r\n"
+	got := s.raw(pop, pop, "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	if got[0].status != 200 || got[2].status != 200 {
 		t.Errorf("before and after on the same connection: %d, %d", got[0].status, got[2].status)
 	}
@@ -193,7 +192,7 @@ func testNames(t *testing.T, s *service) {
 			if strings.Contains(path, "?") {
 				sep = "&"
 			}
-			r := s.raw(fmt.Sprintf("GET %s%ssubscriptionMode=all&consumerGroup=g%d HTTP/1.1\r\nHost: broker\r\n\r\n", path, sep, j))[0]
+			r := s.raw(fmt.Sprintf("GET %s%ssubscriptionMode=all&consumerGroup=g%d HTTP/1.1\r\nHost: localhost\r\n\r\n", path, sep, j))[0]
 			if r.status != 200 {
 				t.Errorf("%s: %d %s", path, r.status, r.body)
 				continue

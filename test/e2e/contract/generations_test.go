@@ -33,11 +33,11 @@ var generations = []struct {
 	6:  {"a push in maintenance is buffered in the uniform shape, or refused whole without a spool", testRowMaintenance},
 	7:  {"seven keys in every ack item", testAckShape},
 	8:  {"an ack without ids fails alone, in a 200", testRowMissingIDs},
-	9:  {"an unknown ack status is a failure", testRowUnknownStatus},
+	9:  {"an unknown ack status is refused", testRowUnknownStatus},
 	10: {"a lease extension answers an object", testExtend},
 	11: {"a lost lease is 200 success:false", testRowLostLease},
 	12: {"noop and what lies below the cursor are said", testRowBelowCursor},
-	13: {"configure replaces unless mode is merge", testConfigure},
+	13: {"configure merges unless mode is replace", testConfigure},
 	14: {"configure answers partitionId null", testRowPartitionID},
 	15: {"both dead letter flags are on by default", testRowDeadLetterFlags},
 	16: {"a queue made by a push has a lease of 60 s, a configured one of 300", testRowPushedLease},
@@ -45,7 +45,7 @@ var generations = []struct {
 	18: {"deleting an unknown queue is 200", testDeleteMissingQueue},
 	19: {"a message retry is a move under dlq:<id>", testRowRetry},
 	20: {"dead letters are filtered by partition, from and to", testRowLetterFilters},
-	21: {"a seek with {} goes to the end", testRowSeekEmpty},
+	21: {"a partition's seek with {} goes to the end", testRowSeekEmpty},
 	22: {"the subscription fields of a group are real", testRowGroupFields},
 	23: {"messages carry deliveryAttempt", testRowDeliveryAttempt},
 	24: {"leases of a transaction on the ack, beside it, or both", testRowTransactionLeases},
@@ -191,8 +191,9 @@ func testRowMissingIDs(t *testing.T, s *service) {
 func testRowUnknownStatus(t *testing.T, s *service) {
 	s.do("POST", "/api/v1/configure", `{"queue":"r9","options":{"retryLimit":0}}`).want(t, 200)
 	s.push("r9", "Default", "a", "b")
-	if r := s.ack("Completed", s.some("r9?batch=1").Messages...)[0]; !r.Success || !r.DLQ {
-		t.Errorf("a status in another case: %+v", r)
+	s.do("POST", "/api/v1/ack", `{"status":"Completed"}`).want(t, 400)
+	if r := s.ack("error", s.some("r9?batch=1").Messages...)[0]; !r.Success || !r.DLQ {
+		t.Errorf("another word for a failure: %+v", r)
 	}
 	for _, status := range []string{"completed", "success", "acked", "ok"} {
 		s.push("r9-good", "Default", status)
@@ -304,8 +305,11 @@ func testRowLetterFilters(t *testing.T, s *service) {
 
 func testRowSeekEmpty(t *testing.T, s *service) {
 	s.push("r21", "Default", "a", "b")
+	for _, body := range []string{`{}`, ``} {
+		s.do("POST", "/api/v1/consumer-groups/g1/queues/r21/seek", body).want(t, 400)
+	}
 	for _, c := range []struct{ group, path, body string }{
-		{"g1", "", `{}`}, {"g2", "", ``}, {"g3", "/partitions/Default", `{}`}, {"g4", "/partitions/Default", ``},
+		{"g3", "/partitions/Default", `{}`}, {"g4", "/partitions/Default", ``},
 	} {
 		o := decode[m](t, s.do("POST", "/api/v1/consumer-groups/"+c.group+"/queues/r21"+c.path+"/seek", c.body).want(t, 200))
 		if o["success"] != true || o["seekToEnd"] != true {

@@ -30,12 +30,12 @@ func testConfigure(t *testing.T, s *service) {
 		lease, retry, wait float64
 	}{
 		{"the first", `{"queue":"conf","options":{"leaseTime":10,"retryLimit":7,"maxWaitTimeSeconds":99}}`, 10, 7, 99},
-		{"one key replaces the rest", `{"queue":"conf","options":{"leaseTime":20}}`, 20, 3, 0},
+		{"one key keeps the rest", `{"queue":"conf","options":{"leaseTime":20}}`, 20, 7, 99},
 		{"mode replace says so", `{"queue":"conf","mode":"replace","options":{"retryLimit":5,"maxWaitTimeSeconds":9}}`, 300, 5, 9},
 		{"mode merge keeps the rest", `{"queue":"conf","mode":"merge","options":{"leaseTime":30}}`, 30, 5, 9},
 		{"null resets one", `{"queue":"conf","mode":"merge","options":{"retryLimit":null}}`, 30, 3, 9},
-		{"options at top level", `{"queue":"conf","leaseTime":40,"mode":null}`, 40, 3, 0},
-		{"no options at all", `{"queue":"conf"}`, 300, 3, 0},
+		{"options at top level", `{"queue":"conf","leaseTime":40,"mode":null}`, 40, 3, 9},
+		{"no options at all", `{"queue":"conf"}`, 40, 3, 9},
 	} {
 		if o := configure(c.body); o["leaseTime"] != c.lease || o["retryLimit"] != c.retry || o["maxWaitTimeSeconds"] != c.wait || len(o) != 28 {
 			t.Errorf("%s: %v", c.what, o)
@@ -77,7 +77,8 @@ func testSubscriptions(t *testing.T, s *service) {
 	if len(got) != 2 || !got["after"] || !got["first"] {
 		t.Errorf("a new group read %v, want what came after and a later partition from its start", got)
 	}
-	for _, query := range []string{"consumerGroup=history&subscriptionMode=all", "subscriptionMode=new"} { // queue mode ignores it
+	s.do("GET", "/api/v1/pop/queue/subs?subscriptionMode=new", "").want(t, 400) // queue mode cannot skip
+	for _, query := range []string{"consumerGroup=history&subscriptionMode=all", "consumerGroup="} {
 		if p := s.some("subs?partitions=0&" + query); len(p.Messages) != 3 {
 			t.Errorf("%s read %q", query, p.IDs())
 		}
@@ -186,7 +187,7 @@ func testUnknownRouteAndHealth(t *testing.T, s *service) {
 }
 
 func testBodyBounds(t *testing.T, s *service) {
-	r := s.raw(fmt.Sprintf("POST /api/v1/push HTTP/1.1\r\nHost: broker\r\nContent-Length: %d\r\n\r\n", 64<<20+1))[0]
+	r := s.raw(fmt.Sprintf("POST /api/v1/push HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", 64<<20+1))[0]
 	if o := decode[m](t, r.want(t, 413)); o["code"] != "payload_too_large" {
 		t.Errorf("%v", o)
 	}
@@ -212,7 +213,7 @@ func testUnknownKeys(t *testing.T, s *service) {
 	}{
 		{"/api/v1/push", `{` + x + `,"items":[{"queue":"extra","payload":1,"traceId":"no uuid","producerSub":"me",` + x + `}]}`, 201},
 		{"/api/v1/ack", `{` + ids + `,` + x + `}`, 200},
-		{"/api/v1/ack/batch", `{` + x + `,"acknowledgments":[{` + ids + `,"consumerGroup":"ignored",` + x + `}]}`, 200},
+		{"/api/v1/ack/batch", `{` + x + `,"acknowledgments":[{` + ids + `,` + x + `}]}`, 200},
 		{"/api/v1/lease/" + got.LeaseID + "/extend", `{"seconds":90,` + x + `}`, 200},
 		{"/api/v1/transaction", `{` + x + `,"operations":[{"type":"push","queue":"extra","payload":1,` + x + `}],"kv":null,"timers":null}`, 200},
 		{"/api/v1/configure", `{"queue":"extra",` + x + `,"options":{"leaseTime":5,` + x + `}}`, 200},

@@ -368,7 +368,7 @@ func (d *document) talk(tenant uuid.UUID) {
 	ask("POST", "/api/v1/consumer-groups/g/queues/orders/resume", nil, 200)
 	ask("POST", "/api/v1/consumer-groups/g/subscription", m{"subscriptionTimestamp": "2026-09-01T00:00:00Z"}, 200)
 	ask("POST", "/api/v1/consumer-groups/g/queues/orders/seek", m{"timestamp": "2026-09-01T00:00:00Z"}, 200)
-	ask("POST", "/api/v1/consumer-groups/g/queues/orders/seek", nil, 200)
+	ask("POST", "/api/v1/consumer-groups/g/queues/orders/seek", m{"toEnd": true}, 200)
 	ask("POST", "/api/v1/consumer-groups/g/queues/none/seek", m{"toEnd": true}, 404)
 	ask("POST", "/api/v1/consumer-groups/g/queues/orders/partitions/p/seek", m{}, 200)
 	ask("DELETE", "/api/v1/consumer-groups/g/queues/orders?deleteMetadata=false", nil, 200)

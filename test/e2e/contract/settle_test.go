@@ -184,7 +184,7 @@ func testExtend(t *testing.T, s *service) {
 	if least := time.Now().Add(400 * time.Second); first.Before(least) {
 		t.Errorf("a shorter extension ended the lease at %v", first)
 	}
-	for _, body := range []string{``, `{}`, `{"seconds":60}`, `{"seconds":"x"}`, `nonsense`} {
+	for _, body := range []string{``, `{}`, `{"seconds":60}`, `[]`} {
 		if again := at(extend(lease, body)); again.Before(first) {
 			t.Errorf("%q moved the end from %v to %v", body, first, again)
 		}

@@ -99,7 +99,7 @@ func TestStreamRegistrationResetsOnlyOnAnotherHash(t *testing.T) {
 
 func TestStreamCycleCommitsOnce(t *testing.T) {
 	r := newRunner(t)
-	sinks := []m{{"queue": "sink", "partition": "", "data": 1, "link": m{"offset": 0}}, {"queue": ""}}
+	sinks := []m{{"queue": "sink", "partition": "", "data": 1, "link": m{"offset": 0}}}
 	var wg sync.WaitGroup
 	for range 6 {
 		wg.Go(func() {
@@ -129,6 +129,7 @@ func TestStreamCycleThatFailsWritesNothing(t *testing.T) {
 			{"ack": r.acking("ok", -1)},
 			{"ack": true},
 			{"push_items": []m{{}}},
+			{"push_items": []m{{"queue": ""}}},
 			{"state_ops": []m{{"type": "delete"}}},
 			{"state_ops": []m{upsert(strings.Repeat("k", wire.MaxStateKeyBytes+1), 1)}},
 		},

@@ -102,7 +102,7 @@ func (d *differ) predictOptions(e *entry, before wire.QueueOptions, changed valu
 	if err != nil {
 		return before, e.wrap("", err)
 	}
-	o := request.Apply(before, wire.DefaultOptions(), wire.ConfigureMerge)
+	o := request.Apply(before, wire.DefaultOptions())
 	switch {
 	case !o.Unordered && o.MaxBatch+o.MaxLeases > 0:
 		return o, e.errorf("", "maxBatch and maxLeases need unordered: true")

@@ -36,7 +36,6 @@ type Broker struct {
 	MaxParked        int
 	MaxPendingBytes  int64
 	WindowBatch      int
-	ConfigureMode    string
 	RetryDelay       bool
 	SubscriptionMode string
 	LeaseAsync       bool
@@ -86,8 +85,6 @@ func (c *Broker) declare(s *conf.Set) {
 	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Maximum bytes of pushes waiting for the database. One tenant may use half, two a third each, and so on.", 1<<20, 1<<40)
 	conf.Int(s, &c.WindowBatch, "window_batch", "A queue's windowBuffer delay ends early once a partition has this many messages waiting.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
 	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
-	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.",
-		[]string{"replace", "merge"})
 	s.Bool(&c.RetryDelay, "enforce_retry_delay", "Turn the retryDelay of a configure call into a fixed backoff.")
 	s.Enum(&c.SubscriptionMode, "subscription_mode", "Default start of a new consumer group: new messages only, or all retained ones.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
 	s.Bool(&c.LeaseAsync, "lease_async_commit",
@@ -241,7 +238,7 @@ func (c *Config) BrokerOptions(log *slog.Logger) (broker.Config, error) {
 	return broker.Config{
 		Version: obs.Version(), Tenancy: b.Tenancy, Cell: b.Cell, JWT: clients, Anonymous: b.Anonymous,
 		MaxBodyBytes: b.MaxBodyBytes, MaxParked: b.MaxParked, DrainDelay: b.DrainDelay, DrainTimeout: b.DrainTime,
-		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), EnforceRetryDelay: b.RetryDelay, SubscriptionMode: b.SubscriptionMode,
+		EnforceRetryDelay: b.RetryDelay, SubscriptionMode: b.SubscriptionMode,
 		WindowFull: b.WindowBatch, PopTimeout: c.PopTimeout, Hostname: b.Name,
 		Autopilot: b.Autopilot, AutopilotBatch: b.AutopilotBatch, AutopilotDwellPops: b.AutopilotDwellPops,
 		GroupCommit: groupcommit.Config{

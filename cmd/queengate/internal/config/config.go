@@ -63,7 +63,7 @@ func defaults() *Config {
 		Broker: Broker{
 			Addr: "127.0.0.1:6632", Cell: "local", Tenancy: true, MaxBodyBytes: 64 << 20, MaxParked: 50_000,
 			MaxPendingBytes: 256 << 20, WindowBatch: 100,
-			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: defaultDrainDelay, DrainTime: 20 * time.Second,
+			SubscriptionMode: "new", DrainDelay: defaultDrainDelay, DrainTime: 20 * time.Second,
 			Autopilot: "on", AutopilotBatch: 100, AutopilotDwellPops: 16,
 			SpoolMaxBytes: 1 << 30, BundlePartitions: 256,
 			MemoryMB: 380, DedupCacheMB: shareOfMemory, LeaseCacheMB: shareOfMemory, SegmentCacheMB: shareOfMemory,
