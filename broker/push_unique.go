@@ -20,7 +20,7 @@ var errMixedRules = wire.Errorf(wire.InvalidRequest, "items with the same transa
 // storeUnique stores a push in which some item has dedupUntil, as a transaction of its own. It never spools, because only the
 // database knows the state of a job.
 func (p *pushBatch) storeUnique(x *httpapi.Exchange) ([]wire.PushResult, error) {
-	if _, err := wire.SpoolAllowed(x.Ctx.URI().QueryString()); err != nil {
+	if _, err := wire.ParseSpooling(x.Ctx.URI().QueryString()); err != nil {
 		return nil, err
 	}
 	if p.mixedRules {

@@ -3,6 +3,7 @@ package broker
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/wire"
 )
 
 const pushUnspooled = "/api/v1/push?spool=false"
@@ -32,7 +34,7 @@ func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 	w, cable, _ := setupWithSpool(t, nil)
 	const none = `"outcome":"none"`
 	w.do("POST", pushUnspooled, items(item("q", "a", "1"))).want(t, 201)
-	for _, query := range []string{"spool=0", "spool=", "spool", "spool=false&spool=true"} {
+	for _, query := range []string{"spool=0", "spool=", "spool", "spool=false&spool=true", "spool=false&spoolUnordered=1"} {
 		w.do("POST", "/api/v1/push?"+query, items(item("q", "a", query))).want(t, 400)
 	}
 
@@ -52,6 +54,36 @@ func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 	testkit.Eventually(w.t, testkit.Patience, "direct pushes", func() bool { return w.do("POST", pushUnspooled, items(item("q", "a", "2"))).status == 201 })
 	if d := cmp.Diff([]string{"1", "2"}, w.all("q", "a")); d != "" {
 		t.Error(d)
+	}
+}
+
+func TestOnlyKnownUnorderedQueuesAreBufferedOnRequest(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	w, cable, _ := setupWithSpool(t, nil)
+	push := "/api/v1/push?" + wire.SpoolUnordered.Query()
+	for _, queue := range []string{"jobs", "recreated"} {
+		w.do("POST", "/api/v1/configure", `{"queue":"`+queue+`","options":{"unordered":true}}`).want(t, 200)
+	}
+	w.do("POST", push, items(item("recreated", "a", "0"))).want(t, 201)
+	w.do("DELETE", "/api/v1/resources/queues/recreated", "").want(t, 200)
+	all := items(item("jobs", "a", "1"), item("ordered", "a", "1"), item("recreated", "a", "1"))
+	w.do("POST", push, all).want(t, 201)
+	time.Sleep(3 * time.Second) // the change feed reports the new queues, and the next push looks them up again
+	w.do("POST", push, all).want(t, 201)
+
+	cable.pull()
+	testkit.Eventually(t, testkit.Patience, "the outage to be noticed", w.b.databaseLost)
+	time.Sleep(3 * time.Second) // longer than the cache keeps an expired entry
+	if a := w.do("POST", push, items(item("jobs", "new partition", "2"))); a.status != 201 || !strings.Contains(a.body, "buffered") {
+		t.Errorf("got %d %s, want a buffered push", a.status, a.body)
+	}
+	for _, queue := range []string{"ordered", "recreated", "unknown"} {
+		w.do("POST", push, items(item(queue, "a", "2"))).want(t, 503)
+		w.do("POST", push, items(item("jobs", "a", "3"), item(queue, "a", "3"))).want(t, 503)
+	}
+	if n := w.b.spool.Messages(); n != 1 {
+		t.Errorf("%d messages are in the spool, want 1", n)
 	}
 }
 

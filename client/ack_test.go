@@ -275,7 +275,10 @@ func TestAdminRequests(t *testing.T) {
 		},
 		"configure": {
 			func(c *Client) (any, error) {
-				o, err := c.Configure(ctx, "q", QueueOptions{LeaseTime: new(30 * time.Second), RetryLimit: new(0), DeadLetterQueue: new(false), MinPopWaitTime: new(5 * time.Millisecond), Task: new("")})
+				o, err := c.Configure(ctx, "q", QueueOptions{
+					LeaseTime: new(30 * time.Second), RetryLimit: new(0), DeadLetterQueue: new(false),
+					MinPopWaitTime: new(5 * time.Millisecond), Task: new(""),
+				})
 				return []any{o.LeaseTime, o.TTL, o.DLQAfterMaxRetries}, err
 			},
 			"POST /api/v1/configure", `{"queue":"q","options":{"deadLetterQueue":false,"dlqAfterMaxRetries":false,"leaseTime":30,"minPopWaitTime":5,"retryLimit":0,"task":""},"mode":"merge"}`,

@@ -80,7 +80,7 @@ type Client struct {
 	host      string
 	timeout   time.Duration
 	retry     Retry
-	noSpool   bool      // see WithoutSpool
+	spool     string    // the query of a push; see WithSpool
 	lease     leaseTerm // see underLease
 
 	*shared // a pointer keeps Client comparable

@@ -190,7 +190,9 @@ func TestConsumeSettles(t *testing.T) {
 				if d := cmp.Diff(tt.errors, told.texts()); d != "" {
 					t.Error(d)
 				}
-				if want := "GET /api/v1/pop/queue/orders?partitions=2&wait=true&timeout=30000&leaseSeconds=30&consumerGroup=billing&subscriptionMode=all"; s.lines()[0] != want {
+				want := "GET /api/v1/pop/queue/orders?partitions=2&wait=true&timeout=30000&leaseSeconds=30" +
+					"&consumerGroup=billing&subscriptionMode=all"
+				if s.lines()[0] != want {
 					t.Errorf("popped by %s, want %s", s.lines()[0], want)
 				}
 			})

@@ -135,7 +135,8 @@ func (e *PushError) Error() string {
 }
 
 // Push stores items and returns a result for each, in their order. Within a partition the order of items, and of calls
-// that follow each other, is the order of delivery, unless messages are buffered: see [Client.WithoutSpool].
+// that follow each other, is the order of delivery. While the database is down, a broker buffers pushes to unordered
+// queues, and the others are retried; see [Client.WithSpool].
 //
 // The items of one partition are stored together or not at all; those of different partitions are not. Items that fail
 // temporarily are retried under [Options.Retry]. For more items than the plan allows at once, use [Client.PushAll].
@@ -194,11 +195,15 @@ func (p *pushJob) err() error {
 	return p.errs[0]
 }
 
-// WithoutSpool returns a client that shares c's connections, and whose pushes, also those of a [Batcher], are never
-// buffered. During a database outage or maintenance they are retried under [Options.Retry] and then fail with status 503.
-// Use it where order matters more than availability: buffered messages keep their order only within one broker.
-func (c *Client) WithoutSpool() *Client {
-	direct := *c
-	direct.noSpool = true
-	return &direct
+// WithSpool returns a client that shares c's connections, and whose pushes, also those of a [Batcher], are buffered during a
+// database outage or maintenance even if their queue is ordered. Later pushes can overtake a buffered one.
+func (c *Client) WithSpool() *Client { return c.withSpooling(wire.SpoolAlways) }
+
+// WithoutSpool is like [Client.WithSpool], but its pushes are never buffered, so a success means that the database has them.
+func (c *Client) WithoutSpool() *Client { return c.withSpooling(wire.SpoolNever) }
+
+func (c *Client) withSpooling(s wire.Spooling) *Client {
+	other := *c
+	other.spool = s.Query()
+	return &other
 }

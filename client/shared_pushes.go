@@ -31,8 +31,8 @@ type sharedPushes struct {
 
 // pushTarget is what the pushes of one request have in common.
 type pushTarget struct {
-	queue   string
-	noSpool bool
+	queue string
+	spool string
 }
 
 // targetPushes exists while calls push to its target.
@@ -63,7 +63,7 @@ func (c *Client) mayShare(ctx context.Context, items []item) bool {
 
 // addPushers changes the number of calls that push to a queue. It returns their coalescer, or nil if there are fewer than two.
 func (c *Client) addPushers(queue string, n int) *coalescer[*sharedPush] {
-	s, key := &c.pushes, pushTarget{queue, c.noSpool}
+	s, key := &c.pushes, pushTarget{queue, c.spool}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.targets[key]

@@ -6,15 +6,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestWithoutSpoolAsksForNoBuffering(t *testing.T) {
+func TestPushesSayWhatMayBeBuffered(t *testing.T) {
 	t.Parallel()
 	c, s := start(t, func(_ int, r request) answer { return queued(r) })
-	for _, c := range []*Client{c.WithoutSpool(), c} {
+	for _, c := range []*Client{c.WithoutSpool(), c.WithSpool(), c} {
 		if _, err := c.Push(t.Context(), Item{Queue: "q"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if d := cmp.Diff([]string{"POST /api/v1/push?spool=false", "POST /api/v1/push"}, s.lines()); d != "" {
+	want := []string{"POST /api/v1/push?spool=false", "POST /api/v1/push?spool=true", "POST /api/v1/push?spool=false&spoolUnordered=true"}
+	if d := cmp.Diff(want, s.lines()); d != "" {
 		t.Error(d)
 	}
 }

@@ -34,6 +34,7 @@ type Config struct {
 	SkipMigrations bool   // fail on an outdated schema instead of updating it
 
 	// SpoolDir holds pushes while PostgreSQL is unavailable; without it they fail. Each engine needs its own.
+	// A push to an ordered queue uses it only through [client.Client.WithSpool].
 	SpoolDir      string
 	SpoolMaxBytes int64 // default 1 GiB
 

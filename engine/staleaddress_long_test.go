@@ -45,7 +45,7 @@ func (p *producer) giveAddressTo(next *pgtest.Server) {
 func (p *producer) pushUntil(status string) {
 	p.t.Helper()
 	testkit.Eventually(p.t, testkit.Patience, "a push to be "+status, func() bool {
-		got, err := p.Client().Push(p.t.Context(), client.Item{Queue: "q", TransactionID: strconv.Itoa(p.accepted)})
+		got, err := p.Client().WithSpool().Push(p.t.Context(), client.Item{Queue: "q", TransactionID: strconv.Itoa(p.accepted)})
 		if err != nil {
 			return false
 		}

@@ -120,8 +120,9 @@ func TestACellsBrokersFollowTheSnapshot(t *testing.T) {
 
 // unspoolablePushes has the path and body of each kind of push that a broker does not spool.
 var unspoolablePushes = map[string]string{
-	"/api/v1/push?spool=false": aPush,
-	"/api/v1/push":             `{"items":[{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"started"}]}`,
+	"/api/v1/push?spool=false":                     aPush,
+	"/api/v1/push?spool=false&spoolUnordered=true": aPush,
+	"/api/v1/push":                                 `{"items":[{"queue":"q","transactionId":"x","payload":1,"dedupUntil":"started"}]}`,
 }
 
 func TestAnUnspoolablePushPrefersAReadyBroker(t *testing.T) {

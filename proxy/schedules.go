@@ -122,7 +122,7 @@ func (g tickPusher) Push(cluster *plans.Cluster, t schedule.Tick) *wire.Error {
 	c.beginExchange()
 	ex := &c.ex
 	ex.route = pushRoute
-	ex.query = noSpoolQuery
+	ex.query = pushQueries[wire.SpoolNever]
 	ex.bytesIn = len(body)
 	ex.principal = g.caller
 	ex.subject = tickProducer

@@ -125,10 +125,8 @@ func (g *Gateway) parseQuery(ex *exchange, query []byte) *wire.Error {
 	case route.Op == wire.OpAck, route.Op == wire.OpAckBatch, route.Op == wire.OpTransaction:
 		return g.parseNext(ex, query)
 	case route.Op == wire.OpPush:
-		maySpool, err := wire.SpoolAllowed(query)
-		if !maySpool {
-			ex.query = noSpoolQuery
-		}
+		spooling, err := wire.ParseSpooling(query)
+		ex.query = pushQueries[spooling]
 		return wire.AsError(err)
 	case !usesBody(route.Op), route.Destructive(), route.Feature() == wire.FeatureKV: // other routes with a body ignore their query
 		if _, ok := edge.AppendQuery(nil, query); !ok {
@@ -147,8 +145,12 @@ func (g *Gateway) limitWait(q *wire.PopQuery) {
 	q.Timeout = min(q.Timeout, g.cfg.LongPollMax)
 }
 
-// noSpoolQuery is the only query that a push is forwarded with.
-var noSpoolQuery = []byte("spool=false")
+// pushQueries has the only queries that a push is forwarded with.
+var pushQueries = [...][]byte{
+	wire.SpoolAlways:    nil,
+	wire.SpoolUnordered: []byte(wire.SpoolUnordered.Query()),
+	wire.SpoolNever:     []byte(wire.SpoolNever.Query()),
+}
 
 // checkConditions refuses conditional headers on a route that would ignore them.
 func (ex *exchange) checkConditions() *wire.Error {

@@ -202,6 +202,7 @@ var popParameterDocs = map[string]string{
 
 var parameterDocs = map[string]string{
 	"spool":          "With `false`, the push is refused instead of buffered while the database is down.",
+	"spoolUnordered": "With `true`, a push with `spool=false` is still buffered if all its queues are unordered.",
 	"queue":          "The name of a queue.",
 	"partition":      "The name of a partition.",
 	"consumerGroup":  "The name of a consumer group. The default group is `__QUEUE_MODE__`.",

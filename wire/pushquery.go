@@ -3,17 +3,44 @@ package wire
 // HeaderSpoolOption is sent by a broker on /livez to say that it honours spool=false. Gateways of 0.10.0 require it.
 const HeaderSpoolOption = "X-Queen-Spool-Option"
 
-// SpoolAllowed reads the spool parameter from the raw query of a push: true by default, and false if the push must be
-// refused rather than buffered. An invalid or repeated value is an InvalidRequest.
-func SpoolAllowed(query []byte) (bool, error) {
-	if len(query) == 0 {
-		return true, nil
+// Spooling says which pushes a broker may buffer while its database is unavailable.
+type Spooling int
+
+// The zero value is the default of the route.
+const (
+	SpoolAlways    Spooling = iota
+	SpoolUnordered          // only if the broker knows that all queues of the push are unordered
+	SpoolNever
+)
+
+// spoolQueries has the query of each Spooling. A server that does not know spoolUnordered buffers nothing, which is safe.
+var spoolQueries = [...]string{"spool=true", "spool=false&spoolUnordered=true", "spool=false"}
+
+// Query returns the query of a push that asks for s.
+func (s Spooling) Query() string { return spoolQueries[s] }
+
+// ParseSpooling reads the raw query of a push. An invalid or repeated value is an InvalidRequest.
+func ParseSpooling(query []byte) (Spooling, error) {
+	for s, known := range spoolQueries {
+		if len(query) == 0 || string(query) == known {
+			return Spooling(s), nil
+		}
 	}
-	allowed := true
-	var found [1]queryValue
-	err := scanQuery(query, []string{"spool"}, found[:], false, func(key, value string) (err error) {
-		allowed, err = queryBool(key, value)
+	all, unordered := true, false
+	var found [2]queryValue
+	err := scanQuery(query, []string{"spool", "spoolUnordered"}, found[:], false, func(key, value string) (err error) {
+		if key == "spool" {
+			all, err = queryBool(key, value)
+		} else {
+			unordered, err = queryBool(key, value)
+		}
 		return err
 	})
-	return allowed, err
+	switch {
+	case all:
+		return SpoolAlways, err
+	case unordered:
+		return SpoolUnordered, err
+	}
+	return SpoolNever, err
 }

@@ -156,7 +156,7 @@ var queueRoutes = []routeSpec{
 	{
 		Route: Route{"POST", "/api/v1/push", OpPush, ClassProduce, CostMessages, AccessWriteOnly, true, ByQueue, "store messages"},
 		flow:  FlowPush, id: "push", tag: "messages", body: "PushRequest", responses: creates("PushResults"),
-		query: []queryParam{{name: "spool", kind: "boolean", def: true}},
+		query: []queryParam{{name: "spool", kind: "boolean", def: true}, {name: "spoolUnordered", kind: "boolean", def: false}},
 	},
 	{
 		Route: Route{"GET", "/api/v1/pop/queue/:queue", OpPop, ClassConsume, CostDelivery, AccessReadWrite, true, ByQueue, "claim messages of a queue"},

@@ -13,7 +13,7 @@ import (
 )
 
 // No lock. Indexes: queues (tenant_id, name), log_partitions (queue_id, name).
-var lookup = statement(`SELECT w.ordinal::integer, p.id, p.uid, q.id, q.dedup_window_seconds, p.encrypted
+var lookup = statement(`SELECT w.ordinal::integer, p.id, p.uid, q.id, q.dedup_window_seconds, p.encrypted, q.unordered
 FROM unnest($2::text[], $3::text[]) WITH ORDINALITY AS w (queue, name, ordinal)
 JOIN queen.queues q ON q.tenant_id = $1 AND q.name = w.queue
 CROSS JOIN LATERAL (SELECT p.id, p.uid, p.encrypted FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = w.name LIMIT 1) p`)
@@ -35,12 +35,13 @@ func (s *Store) Lookup(ctx context.Context, tenant uuid.UUID, pairs []Pair) ([]P
 		var ordinal, window int32
 		var id, queue int64
 		var uid uuid.UUID
-		var encrypted bool
-		if err := rows.Scan(&ordinal, &id, &uid, &queue, &window, &encrypted); err != nil {
+		var encrypted, unordered bool
+		if err := rows.Scan(&ordinal, &id, &uid, &queue, &window, &encrypted, &unordered); err != nil {
 			return err
 		}
 		p := &found[ordinal-1]
 		p.ID, p.UID, p.QueueID, p.DedupWindow, p.Encrypted = id, uid, queue, time.Duration(window)*time.Second, encrypted
+		p.Unordered = unordered
 		return nil
 	})
 	if err != nil {

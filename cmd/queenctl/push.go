@@ -29,6 +29,7 @@ type pusher struct {
 	format    messageFormat
 	files     []string
 	batchSize int
+	spool     bool
 	noSpool   bool
 	nextLine  int // every message before this line of the current file is stored
 	totals    pushTotals
@@ -60,11 +61,13 @@ func (a *app) pushCommand() *cobra.Command {
 	f.StringVar(&p.format.partitionField, "partition-field", "", "take the partition from this payload `field`")
 	f.StringVar(&p.format.idField, "id-field", "", "take the transaction id from this payload `field`, which makes a rerun safe")
 	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, headers, partition and transactionId, as 'tail --json' prints")
-	f.BoolVar(&p.noSpool, "no-spool", false, "fail during a database outage instead of buffering, which can change the order")
+	f.BoolVar(&p.spool, "spool", false, "buffer during a database outage even if the queue is ordered, which can change the order")
+	f.BoolVar(&p.noSpool, "no-spool", false, "never buffer during a database outage, even if the queue is unordered")
 	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 100)")
 	f.Var(parsed(&p.nextLine, parsePositive), "from-line", "start at this `line` of the first file")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("delay", "at")
+	cmd.MarkFlagsMutuallyExclusive("spool", "no-spool")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field", "envelope")
 	return cmd
 }
@@ -77,7 +80,9 @@ func parseDedupUntil(text string) (wire.DedupUntil, error) {
 }
 
 func (p *pusher) run(ctx context.Context, c *client.Client, args []string) (err error) {
-	if p.noSpool {
+	if p.spool {
+		c = c.WithSpool()
+	} else if p.noSpool {
 		c = c.WithoutSpool()
 	}
 	p.client, p.format.defaults.Queue = c, args[0]

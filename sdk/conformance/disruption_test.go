@@ -4,6 +4,7 @@ package conformance
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
@@ -96,20 +97,34 @@ func defaultsLoseNothing(s *session) {
 }
 
 func buffered(s *session) {
+	ordered, jobs := s.queue, s.queue+"-jobs"
+	wantBuffered := func(payload string) {
+		results := s.push(payload)
+		equal(s, "the result", results[0], sdkdriver.Result{TransactionID: results[0].TransactionID, Status: "buffered"})
+	}
+	s.push("before")
+	s.queue = jobs
+	do[any](s, "configure", fields{"options": fields{"unordered": true}})
+	time.Sleep(3 * time.Second) // until the broker has seen the change, which makes it look the queue up again
 	s.push("before")
 	s.disrupt()
-	results := s.push("during")
-	equal(s, "the result", results[0], sdkdriver.Result{TransactionID: results[0].TransactionID, Status: "buffered"})
+	wantBuffered("during")
 
-	// A client that refuses the spool keeps retrying instead.
-	s.client["spool"] = false
+	s.queue, s.client["spool"] = ordered, true
+	wantBuffered("during")
+
+	// By default, a push to an ordered queue is retried instead.
+	delete(s.client, "spool")
 	began := time.Now()
 	push := s.begin("push", fields{"items": items("strict")})
-	s.await("a refused push", func() bool { return slices.ContainsFunc(s.requests("/push?spool=false"), hasStatus(503)) })
+	s.await("a refused push", func() bool {
+		return slices.ContainsFunc(s.requests("/push"), func(x exchange) bool { return x.status == 503 && strings.Contains(x.body, "strict") })
+	})
 	s.restore()
 
 	s.pushAcross(push, began, "strict")
-	s.wantStored(s.queue, "before", "during", "strict")
+	s.wantStored(ordered, "before", "during", "strict")
+	s.await("the buffered job", func() bool { return slices.Equal(s.stored(jobs), []string{"before", "during"}) })
 }
 
 func databaseOutage(s *session) {

@@ -27,6 +27,7 @@ func TestSDKsOnReleasedServer(t *testing.T) {
 	t.Parallel()
 	tree := stack.LastRelease(t)
 	server := startServer(t, stack.Options{Binary: filepath.Join(tree, "queengate"), DSN: pgtest.DSN(t)})
+	server.unknownParameter = "spoolUnordered" // so it buffers no push
 	drivers := slices.DeleteFunc(slices.Clone(sdkdriver.Drivers), func(d sdkdriver.Driver) bool { return d.Partial })
 	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0},
 		scenario{"delays and ids", delaysAndIDsWork, 0}, scenario{"settings", queueSettings, 0},

@@ -62,7 +62,7 @@ func TestHeadersAndIDsSurviveEveryPath(t *testing.T) {
 		"spool": func(it client.Item) string {
 			c.maintain(t, m{"push": true})
 			defer c.maintain(t, m{"push": false})
-			if results, err := sdk.Push(ctx, it); err != nil || results[0].Status != wire.Buffered {
+			if results, err := sdk.WithSpool().Push(ctx, it); err != nil || results[0].Status != wire.Buffered {
 				t.Fatal(results, err)
 			}
 			return ""

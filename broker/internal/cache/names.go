@@ -57,6 +57,7 @@ type queueOptions struct {
 	id          int64
 	dedupWindow time.Duration
 	encrypted   bool
+	unordered   bool
 	loaded      time.Time
 	version     int64
 }
@@ -201,6 +202,21 @@ func (n *Names) Exists(tenant uuid.UUID, queue string) bool {
 	return known != nil && (known.queue != nil || known.latest.id != 0)
 }
 
+// Unordered reports whether the queue is known to be unordered. A stale entry does not count, since the queue may have been
+// deleted and created again.
+func (n *Names) Unordered(tenant uuid.UUID, queue string) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	known := n.queues[queueKey{tenant, queue}]
+	switch {
+	case known == nil:
+		return false
+	case known.latest.id != 0 && n.freshLocked(tenant, known.latest.loaded, known.latest.version):
+		return known.latest.unordered
+	}
+	return known.queue != nil && !known.loaded.IsZero() && known.queue.Options.Unordered && n.freshLocked(tenant, known.loaded, known.version)
+}
+
 // Partition returns a partition from memory.
 func (n *Names) Partition(tenant uuid.UUID, queue, name string) (store.Partition, bool) {
 	n.mu.RLock()
@@ -229,7 +245,7 @@ func (n *Names) Target(tenant uuid.UUID, queue, name string) (store.Partition, b
 func (q *queueEntry) partition(tenant uuid.UUID, queue, name string, p *partitionEntry) store.Partition {
 	return store.Partition{
 		ID: p.id, UID: p.uid, Incarnation: p.incarnation, Tenant: tenant, Queue: queue, Name: name,
-		QueueID: q.latest.id, DedupWindow: q.latest.dedupWindow, Encrypted: q.latest.encrypted,
+		QueueID: q.latest.id, DedupWindow: q.latest.dedupWindow, Encrypted: q.latest.encrypted, Unordered: q.latest.unordered,
 	}
 }
 
@@ -249,7 +265,7 @@ func (n *Names) Put(version int64, ps []store.Partition) {
 		if known.latest.id != p.QueueID {
 			n.dropPartitionsLocked(known) // the queue was recreated
 		}
-		known.latest = queueOptions{p.QueueID, p.DedupWindow, p.Encrypted, now, version}
+		known.latest = queueOptions{p.QueueID, p.DedupWindow, p.Encrypted, p.Unordered, now, version}
 		if known.partitions.Put(p.Name, partitionEntry{p.ID, p.UID, p.Incarnation, now, version}) {
 			n.partitions++
 		}

@@ -171,8 +171,10 @@ func (s *session) connect() (err error) {
 		o.Token = func(context.Context) (string, error) { return keys[min(int(calls.Add(1)), len(keys))-1], nil }
 	}
 	s.clientState = new(clientState)
-	if s.c, err = client.New(o); err == nil && s.Client.Spool != nil && !*s.Client.Spool {
-		s.c = s.c.WithoutSpool()
+	if s.c, err = client.New(o); err == nil && s.Client.Spool != nil {
+		if s.c = s.c.WithoutSpool(); *s.Client.Spool {
+			s.c = s.c.WithSpool()
+		}
 	}
 	if err == nil && s.Client.Name != "" {
 		state, _ := namedClients.LoadOrStore(s.Client.Name, s.clientState)

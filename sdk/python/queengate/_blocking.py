@@ -374,13 +374,14 @@ class Queengate:
     """The blocking client. Threads may share it. Close it when you are done.
 
     `key` is an API key or token, or a function that returns one and is called before every request. `timeout` limits
-    one attempt, and `retry_for` how long a call retries server and network failures. With `spool=False`, pushes fail
-    during a database outage instead of being buffered, which keeps their order. Durations are seconds or timedeltas.
+    one attempt, and `retry_for` how long a call retries server and network failures. Durations are seconds or timedeltas.
+    During a database outage, pushes to unordered queues are buffered, and the others are retried. With `spool=True`, all
+    are buffered, which can change their order. With `spool=False`, none is.
     If the application uses OpenTelemetry, messages carry its traces unless `tracing` is False.
     """
 
     def __init__(self, url: str, key: str | Callable[[], str] | None = None, *, timeout: Duration = 30,
-                 retry_for: Duration = 30, spool: bool = True, codec: Codec = JSON,
+                 retry_for: Duration = 30, spool: bool | None = None, codec: Codec = JSON,
                  logger: logging.Logger | None = None, ssl_context: ssl.SSLContext | None = None,
                  tracing: bool = True) -> None:
         threads = HandlerThreads()

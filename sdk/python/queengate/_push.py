@@ -220,7 +220,7 @@ class Pusher:
 async def send_items(transport: Transport, items: Sequence[EncodedItem], retry: Retry) -> list[PushResult]:
     """Sends one request, and repeats its failed items for as long as `retry` allows. All items are delayed, or none."""
     delayed = items[0].delayed
-    target, member = ("timers", "operations") if delayed else ("push" if transport.spool else "push?spool=false", "items")
+    target, member = ("timers", "operations") if delayed else (transport.push_target, "items")
     results: dict[int, PushResult] = {}
     pending = list(range(len(items)))
     while True:

@@ -130,12 +130,12 @@ def _gateway_down(error: QueengateError) -> bool:
 class Transport:
     """A client's connections and settings. Each event loop that uses it gets connections of its own."""
 
-    def __init__(self, url: str, key: AsyncKey | None, *, timeout: float, retry_for: float, spool: bool,
+    def __init__(self, url: str, key: AsyncKey | None, *, timeout: float, retry_for: float, spool: bool | None,
                  codec: Codec, logger: logging.Logger | None, ssl_context: ssl.SSLContext | None, tracing: bool) -> None:
         base = URL(url)
         if base.scheme not in ("http", "https") or not base.host or base.user or base.query or base.fragment:
             raise invalid("url must be the cluster's address, such as https://queue.example.com")
-        self.spool = spool
+        self.push_target = "push?spool=false&spoolUnordered=true" if spool is None else f"push?spool={str(bool(spool)).lower()}"
         self.codec = codec
         self.log = logger or logging.getLogger("queengate")
         self.message_burst: int | None = None  # of the plan, once a response has named it

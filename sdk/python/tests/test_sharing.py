@@ -25,7 +25,7 @@ class SharingTest(unittest.IsolatedAsyncioTestCase):
 
         async def intercept(method, target, body, timeout):
             body = json.loads(body or "{}")
-            if target == "push":
+            if target.startswith("push?"):
                 self.sizes.append(len(body["items"]))
             return await fault(lambda sent: attempt(method, target, json.dumps(sent).encode() if sent else None, timeout), body)
 

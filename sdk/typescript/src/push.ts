@@ -150,7 +150,7 @@ export async function sendItems(
   const { body, status, requestId, headers } = await transport.send<wire.PushResult[] | undefined>({
     method: 'POST',
     path: '/push',
-    query: { spool: transport.spool ? undefined : false },
+    query: transport.pushQuery,
     ...requestBody('items', items),
     repeatable: true,
     retry,

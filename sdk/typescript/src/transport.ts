@@ -38,7 +38,10 @@ export interface ClientOptions {
   retryMs?: number;
   /** How long one request may take, in addition to a pop's wait. Default: 30,000. */
   timeoutMs?: number;
-  /** With false, pushes are retried during a database outage instead of being `buffered`, which keeps strict order. */
+  /**
+   * During a database outage, pushes to unordered queues are `buffered`, and the others are retried. With true, all are
+   * buffered, which can change their order. With false, none is.
+   */
   spool?: boolean;
   /** Default: `console`. */
   logger?: Logger;
@@ -122,7 +125,7 @@ export const MAX_OUTAGE_MS = 600_000;
 export class Transport {
   readonly timeoutMs: number;
   readonly retryMs: number;
-  readonly spool: boolean;
+  readonly pushQuery: Record<string, boolean>;
   readonly tracer: () => Tracer | undefined;
   readonly order = new WriteOrder((event) => this.warn(event));
   readonly #base: string;
@@ -144,7 +147,7 @@ export class Transport {
     this.#connections = new Connections(options.fetch);
     this.timeoutMs = integer('timeoutMs', options.timeoutMs ?? 30_000, 1, 86_400_000);
     this.retryMs = integer('retryMs', options.retryMs ?? 30_000, 0);
-    this.spool = options.spool ?? true;
+    this.pushQuery = options.spool === undefined ? { spool: false, spoolUnordered: true } : { spool: options.spool };
     const guard = createGuard((event, error) => this.warn(event, error));
     this.tracer = options.tracing === false ? () => undefined : tracerSource(options.url, guard);
   }

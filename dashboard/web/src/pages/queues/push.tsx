@@ -28,7 +28,8 @@ async function push(values: Values) {
     transactionId: values.optional('transactionId'),
     headers: readHeaders(values),
   });
-  const [result] = await api.post<[{ status: string; error?: string }]>('/api/v1/push', `{"items":[${item}]}`);
+  const path = '/api/v1/push?spool=false&spoolUnordered=true';
+  const [result] = await api.post<[{ status: string; error?: string }]>(path, `{"items":[${item}]}`);
   const outcome = outcomes[result.status];
   if (!outcome) throw new Error(`Push failed: ${result.error ?? result.status}`);
   return outcome;
