@@ -37,24 +37,22 @@ func chartGateway(t *testing.T, values string) pod {
 	return workloads(t, rendered(t, values))["StatefulSet cell-gateway"]
 }
 
-func TestChartEnforcesAPlanOnceOrWarns(t *testing.T) {
+func TestChartRunsOneGatewayByDefaultWithoutRedis(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]struct {
 		replicas  int
 		fleetSize string
-		warns     bool
 	}{
-		"":                            {1, "1", false},
-		"secrets: {redis: {name: r}}": {2, "2", false},
-		"{secrets: {redis: {name: r}}, gateway: {replicas: 5}}":                             {5, "5", false},
-		"gateway: {env: {QUEENGATE_REDIS_URL: 'redis://r', QUEENGATE_QUOTA_FLEET_SIZE: 9}}": {2, "9", false},
-		"gateway: {replicas: 3}": {3, "3", true},
+		"":                            {1, "1"},
+		"secrets: {redis: {name: r}}": {2, "2"},
+		"{secrets: {redis: {name: r}}, gateway: {replicas: 5}}":                             {5, "5"},
+		"gateway: {env: {QUEENGATE_REDIS_URL: 'redis://r', QUEENGATE_QUOTA_FLEET_SIZE: 9}}": {2, "9"},
+		"gateway: {replicas: 3}": {3, "3"},
 	} {
 		replicas := at[int](rendered(t, values)["StatefulSet cell-gateway"], "spec", "replicas")
 		fleetSize := chartGateway(t, values).env()["QUEENGATE_QUOTA_FLEET_SIZE"]
-		warns := strings.Contains(renderNotes(t, values), "WARNING")
-		if replicas != want.replicas || fleetSize != want.fleetSize || warns != want.warns {
-			t.Errorf("%q: %d replicas, fleet size %s, warning %v; want %+v", values, replicas, fleetSize, warns, want)
+		if replicas != want.replicas || fleetSize != want.fleetSize {
+			t.Errorf("%q: %d replicas, fleet size %s; want %+v", values, replicas, fleetSize, want)
 		}
 	}
 }

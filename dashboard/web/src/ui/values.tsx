@@ -24,7 +24,17 @@ const statuses: [Tone, string[]][] = [
   ['bad', ['stopped', 'blocked', 'failing']],
   [
     'bad',
-    ['dead', 'dead_letter', 'failed', 'suspended', 'deleting', 'down', 'database_down', 'key_rejected', 'wrong_database'],
+    [
+      'dead',
+      'dead_letter',
+      'failed',
+      'suspended',
+      'deleting',
+      'down',
+      'database_down',
+      'key_rejected',
+      'wrong_database',
+    ],
   ],
 ];
 
