@@ -106,7 +106,7 @@ var operationDocs = map[Op]operationDoc{
 	OpRetryMessage:      {"guides/dead-letters", "not_found", "Replays the newest dead letter of the message with this `partitionId` and `transactionId`."},
 	OpDeadLetterMessage: {"guides/incidents", "not_found conflict", "Unblocks a partition by making a group's next message a dead letter. Name it by `partitionId` and `transactionId`, and set `force` if a consumer holds it."},
 	OpPurgeDeadLetters:  {"guides/dead-letters", "", "Deletes the dead letters that match the filters, for up to 15 seconds. Repeat the request while `more` is true."},
-	OpReplayDeadLetter:  {"guides/dead-letters", "not_found", "Moves a dead letter to the end of its partition, or to the `queue` and `partition` in the body. Every group receives it again."},
+	OpReplayDeadLetter:  {"guides/dead-letters", "not_found", "Moves a dead letter to the end of its partition, for the group that gave it up. If the body names another `queue` and `partition`, every group there receives it."},
 	OpRedrive:           {"guides/dead-letters", "quota_exceeded", "Starts a bulk replay, which replays the matching dead letters on the server, oldest first. A cluster can run four at once."},
 	OpListRedrives:      {"guides/dead-letters", "", "Returns running and ended bulk replays, with their progress."},
 	OpRedriveStatus:     {"guides/dead-letters", "not_found", "Poll this until `state` is no longer `running`. If the bulk replay has failed, `errorMessage` says why."},

@@ -9,7 +9,7 @@ const HeaderJobIDOptions = "X-Queen-Job-Id-Options"
 type DedupUntil string
 
 const (
-	DedupUntilStarted  DedupUntil = "started"  // until every consumer group has received or cancelled the job
+	DedupUntilStarted  DedupUntil = "started"  // until any consumer group has received or cancelled the job
 	DedupUntilFinished DedupUntil = "finished" // until every group has completed, cancelled or dead-lettered it
 )
 

@@ -249,7 +249,7 @@ class AsyncQueue(Generic[T]):
                 return
 
     async def replay(self, dead_letter_id: str) -> None:
-        """Moves a dead letter to the end of its partition. Every group receives it again."""
+        """Moves a dead letter to the end of its partition. Only the group that gave it up receives it."""
         await self._transport.request("POST", path("dlq", dead_letter_id, "replay"))
 
     async def purge_dead_letters(self, *, group: str | None = None) -> int:
