@@ -33,7 +33,7 @@ func (b *Broker) fetch(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	results, err := b.fetchRecords(x, &req, maxFetchTotal)
+	results, _, err := b.fetchRecords(x, &req, maxFetchTotal)
 	if err != nil || x.Gone {
 		return err
 	}
@@ -47,9 +47,10 @@ func (b *Broker) fetch(x *httpapi.Exchange) error {
 	return nil
 }
 
-// fetchRecords returns a result per entry, with up to maxBytes of payload in all; none if the client hangs up. It reserves
+// fetchRecords returns a result and a range per entry, with up to maxBytes of payload in all; none if the client hangs up. It reserves
 // the response's memory and sets the header by which gateways charge the records.
-func (b *Broker) fetchRecords(x *httpapi.Exchange, req *wire.FetchRequest, maxBytes int64) (_ []wire.FetchResult, err error) {
+func (b *Broker) fetchRecords(x *httpapi.Exchange, req *wire.FetchRequest, maxBytes int64,
+) (_ []wire.FetchResult, _ []store.Range, err error) {
 	f := fetchCall{b: b, x: x, req: req, maxBytes: maxBytes}
 	defer f.close()
 	if req.Waits() {
@@ -58,9 +59,10 @@ func (b *Broker) fetchRecords(x *httpapi.Exchange, req *wire.FetchRequest, maxBy
 		err = f.read()
 	}
 	if err != nil || x.Gone {
-		return nil, err
+		return nil, nil, err
 	}
-	return f.results()
+	results, err := f.results()
+	return results, f.ranges, err
 }
 
 // fetchCall is one fetch in progress.

@@ -15,7 +15,9 @@ import (
 
 var (
 	sqlFetchRanges = statement(`SELECT entry, known, partition_id, log_start, last_offset, base_offset, end_offset, created_at, share, epoch,
-    CASE WHEN ($8::integer[])[entry] BETWEEN 1 AND epoch - 1 AND entry <> lag(entry, 1, 0) OVER () THEN queen.epoch_end($1, partition_id, $8[entry]) END
+    CASE WHEN ($8::integer[])[entry] BETWEEN 1 AND epoch - 1 AND entry <> lag(entry, 1, 0) OVER () THEN queen.epoch_end($1, partition_id, $8[entry]) END,
+    CASE WHEN base_offset IS NOT NULL AND entry <> lag(entry, 1, 0) OVER ()
+         THEN queen.hidden_from_kafka(partition_id, ($4::bigint[])[entry], $4[entry] + $6::bigint) END
 FROM (SELECT *, (SELECT queen.current_epoch($1)) AS epoch FROM queen.fetch_ranges($1, $2, $3, $4, $5, $6, $7) OFFSET 0) r`)
 	sqlSafeTime = statement(`SELECT at, degraded, clock_timestamp() FROM queen.safe_time()`)
 	sqlChanged  = statement(`SELECT name, last_offset, log_start, last_write_at, uid FROM queen.written_partitions($1, $2, $3, $4, $5)`)
@@ -35,6 +37,7 @@ type Range struct {
 	Bytes       int64           // of payload in them, from that offset on
 	Epoch       int32           // see wire.FetchResult
 	EpochStart  *int64
+	Replays     []int64 // the offsets, in order, of copies of dead letters that are not for Kafka consumers
 }
 
 // FetchRanges finds, for each entry, the segments from its offset on, up to the one in which its bytes or records
@@ -54,12 +57,14 @@ func (s *Store) FetchRanges(ctx context.Context, tenant uuid.UUID, entries []wir
 		var r Range
 		var id, base, end, share *int64
 		var at *time.Time
-		if err := rows.Scan(&entry, &r.Found, &id, &r.LogStart, &r.LastOffset, &base, &end, &at, &share, &r.Epoch, &r.EpochStart); err != nil {
+		err := rows.Scan(&entry, &r.Found, &id, &r.LogStart, &r.LastOffset, &base, &end, &at, &share, &r.Epoch, &r.EpochStart, &r.Replays)
+		if err != nil {
 			return err
 		}
 		o := &out[entry-1]
 		o.Found, o.LogStart, o.LastOffset = r.Found, r.LogStart, r.LastOffset
 		o.Epoch, o.EpochStart = r.Epoch, cmp.Or(o.EpochStart, r.EpochStart)
+		o.Replays = append(o.Replays, r.Replays...)
 		if id != nil {
 			o.PartitionID = *id
 		}

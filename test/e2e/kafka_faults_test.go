@@ -60,6 +60,19 @@ func TestKafkaClients(t *testing.T) {
 	pipes.write(5)
 	pipes.await(t, "the start")
 
+	for _, p := range pipes {
+		p.replayFor("http")
+	}
+	time.Sleep(2 * time.Second) // so that consumers get a batch that has only the replay
+	pipes.write(1)
+	pipes.await(t, "a replay for another group")
+	for _, p := range pipes {
+		output := "\n" + p.output.String()
+		if strings.Count(output, "line-0\n") != 1 || strings.Contains(output, "\nnull\n") {
+			t.Errorf("%s has read the replay or its placeholder:%s", p.name, output)
+		}
+	}
+
 	broker.Kill()
 	pipes.writeFor(faultTime)
 	stack.StartServers(t, broker)

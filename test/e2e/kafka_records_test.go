@@ -72,6 +72,35 @@ func kafkaAndHTTPReadEachOther(k *kafkaCluster) {
 	}
 }
 
+// replayFor lets an HTTP group give up the first message of the topic t, and replays it.
+func (k *kafkaCluster) replayFor(group string) {
+	k.Helper()
+	type message struct{ TransactionID, PartitionID, LeaseID string }
+	pop := k.c.call(k, "GET", "/api/v1/pop/queue/t?subscriptionMode=all&batch=1&wait=true&consumerGroup="+group, nil)
+	job := decode[struct{ Messages []message }](k, pop.body).Messages[0]
+	k.c.call(k, "POST", "/api/v1/ack", m{
+		"transactionId": job.TransactionID, "partitionId": job.PartitionID, "leaseId": job.LeaseID, "consumerGroup": group, "status": "dlq",
+	})
+	r := k.c.call(k, "POST", "/api/v1/messages/"+job.PartitionID+"/"+job.TransactionID+"/retry", nil)
+	if r.status != http.StatusOK {
+		k.Fatalf("replay: %d %s", r.status, r.body)
+	}
+}
+
+func kafkaConsumersSkipReplaysForOtherGroups(k *kafkaCluster) {
+	k.create("t", 1)
+	k.fill("t", 0, 1)
+	k.replayFor("shipping")
+	k.fill("t", 0, 1)
+	if got := k.poll(k.dial(k.c.consume, kgo.ConsumeTopics("t")), 2); got[1].Offset != 2 {
+		k.Errorf("the second record has the offset %d, want 2", got[1].Offset)
+	}
+	switched := k.dial(k.c.consume, kgo.ConsumerGroup("shipping"), kgo.ConsumeTopics("t"))
+	if got := k.poll(switched, 1); got[0].Offset != 1 {
+		k.Errorf("the group that has switched to Kafka continues at %d, and misses its replay", got[0].Offset)
+	}
+}
+
 func kafkaRetriesAreStoredOnce(k *kafkaCluster) {
 	k.create("t", 2)
 	for _, step := range []struct {

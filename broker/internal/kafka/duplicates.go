@@ -122,7 +122,7 @@ func (api *API) verifyDuplicates(x *httpapi.Exchange, appends []Append) {
 func (api *API) compareRanges(x *httpapi.Exchange, read *wire.FetchRequest, ranges []duplicateRange) (progress bool) {
 	defer x.EndTurn()
 	defer x.ReleaseResponse()
-	results, err := api.Fetch(x, read, maxFetchBytes)
+	results, _, err := api.Fetch(x, read, maxFetchBytes)
 	if err != nil {
 		return false
 	}

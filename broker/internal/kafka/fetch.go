@@ -78,7 +78,7 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 		}
 		outs, read.Entries = slices.Concat(outs[first:], outs[:first])[:n], slices.Concat(read.Entries[first:], read.Entries[:first])[:n]
 	}
-	results, err := api.Fetch(c.Exchange, &read, min(max(1, int64(req.MaxBytes)), maxFetchBytes))
+	results, ranges, err := api.Fetch(c.Exchange, &read, min(max(1, int64(req.MaxBytes)), maxFetchBytes))
 	if err != nil {
 		return nil, err
 	}
@@ -89,12 +89,14 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 			out.ErrorCode = kerr.FencedLeaderEpoch.Code
 			continue
 		}
-		delivered += len(r.Records)
 		if out.ErrorCode = fetchErrors[r.Error]; out.ErrorCode == 0 {
 			out.HighWatermark, out.LastStableOffset, out.LogStartOffset = r.HighWatermark, r.HighWatermark, r.LogStart
 		}
 		if len(r.Records) > 0 {
-			if out.RecordBatches, err = encodeBatch(r.Records, r.Epoch); err != nil {
+			first, last := r.Records[0].Offset, r.Records[len(r.Records)-1].Offset
+			r.Records = withoutOffsets(r.Records, ranges[i].Replays)
+			delivered += len(r.Records)
+			if out.RecordBatches, err = encodeBatch(r.Records, first, last, r.Epoch); err != nil {
 				return nil, fmt.Errorf("partition %q of %q: %w", r.Partition, r.Queue, err)
 			}
 			c.size += len(out.RecordBatches)
@@ -103,6 +105,14 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 	}
 	c.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(delivered))
 	return resp, nil
+}
+
+// withoutOffsets removes the records that have one of the sorted offsets.
+func withoutOffsets(records []wire.Record, offsets []int64) []wire.Record {
+	return slices.DeleteFunc(records, func(r wire.Record) bool {
+		_, found := slices.BinarySearch(offsets, r.Offset)
+		return found
+	})
 }
 
 // hasID reports whether a topic has the id, which it has not if it was deleted and created again.
@@ -118,12 +128,17 @@ func (api *API) hasID(tenant uuid.UUID, topic string, id uuid.UUID) (bool, error
 // recordOverhead is the most that a record without headers adds to its key and value.
 const recordOverhead = 32
 
-// encodeBatch returns a record batch of consecutive messages. It has the epoch in which they were read, which is all that a
-// client needs to validate its position later.
-func encodeBatch(messages []wire.Record, epoch int32) ([]byte, error) {
+// encodeBatch returns a record batch for the offsets first to last. Clients skip those without a message, as after Kafka's compaction.
+// It has the epoch in which the messages were read, which is all that a client needs to validate its position later.
+func encodeBatch(messages []wire.Record, first, last int64, epoch int32) ([]byte, error) {
+	if len(messages) == 0 {
+		// After an empty batch, kafka-go 0.4 reads the partition again. All clients ignore a record before the offset that they asked for.
+		first--
+		messages = []wire.Record{{Offset: first, Payload: []byte("null"), At: time.Now()}}
+	}
 	batch := kmsg.RecordBatch{
-		FirstOffset: messages[0].Offset, PartitionLeaderEpoch: cmp.Or(epoch, -1), Magic: 2, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
-		LastOffsetDelta: int32(messages[len(messages)-1].Offset - messages[0].Offset), NumRecords: int32(len(messages)),
+		FirstOffset: first, PartitionLeaderEpoch: cmp.Or(epoch, -1), Magic: 2, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
+		LastOffsetDelta: int32(last - first), NumRecords: int32(len(messages)),
 	}
 	size := kafkawire.BatchHeaderBytes
 	for i := range messages {

@@ -13,6 +13,21 @@ LANGUAGE sql STABLE AS $$
      ORDER BY t.first_offset
 $$;
 
+-- hidden_from_kafka returns, in order, the offsets from p_low to p_high that Kafka consumers skip. A fetch names no group, so they all
+-- get a replay for a group that has switched to Kafka.
+CREATE OR REPLACE FUNCTION queen.hidden_from_kafka(p_partition bigint, p_low bigint, p_high bigint) RETURNS bigint[]
+LANGUAGE plpgsql STABLE SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM queen.log_partitions p WHERE p.id = p_partition AND p.last_replay >= p_low) THEN
+        RETURN NULL;
+    END IF;
+    RETURN ARRAY(
+        SELECT generate_series(greatest(t.first_offset, p_low), least(t.last_offset, p_high)) FROM queen.replay_targets t
+         WHERE t.partition_id = p_partition AND t.first_offset <= p_high AND t.last_offset >= p_low
+           AND NOT EXISTS (SELECT FROM queen.kafka_groups g WHERE g.tenant_id = t.tenant_id AND g.name = t.consumer_group)
+         ORDER BY 1);
+END $$;
+
 -- count_skipped counts the offsets of skipped_ranges.
 CREATE OR REPLACE FUNCTION queen.count_skipped(p_partition bigint, p_group text, p_low bigint, p_high bigint) RETURNS bigint
 LANGUAGE plpgsql STABLE SET enable_seqscan = off SET jit = off AS $$
