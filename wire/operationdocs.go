@@ -65,7 +65,10 @@ var operationDocs = map[Op]operationDoc{
 
 	OpPartitionsChanged: {"guides/read-by-offset", "", "Lists a queue's partitions for a reader that fetches by offset. Pass the previous response's `safeTime` as `since` to get only those written meanwhile."},
 
-	OpConfigure:        {"reference/queue-options", "quota_exceeded", "Returns all options as they now are. With the `mode` `merge`, options that you omit keep their values; with `replace`, most return to their defaults."},
+	OpConfigure: {
+		"reference/queue-options", "quota_exceeded",
+		"Returns all options as they now are. Options that you omit keep their values, unless `mode` is `replace`.",
+	},
 	OpBlockedOptions:   {"reference/queue-options", "", "Has a member for each option that configuring this queue would refuse, with the reason. The queue need not exist."},
 	OpListQueues:       {"guides/incidents", "", "Returns each queue with its message counts. `noConsumerSeconds` reveals a queue that nothing has ever consumed."},
 	OpGetQueue:         {"reference/queue-options", "not_found", "Returns the queue's current options, and the message counts of its partitions."},

@@ -257,7 +257,7 @@ var queueRoutes = []routeSpec{
 	},
 	{
 		Route: Route{"POST", "/api/v1/consumer-groups/:group/queues/:queue/seek", OpSeekQueue, ClassQueueAdmin, CostRequest, AccessReadWrite, true, ByQueue, "move the cursors of a group on a queue"},
-		flow:  FlowOut, id: "seekQueue", tag: "groups", body: "SeekRequest", optional: true, responses: returns("SeekAnswer"),
+		flow:  FlowOut, id: "seekQueue", tag: "groups", body: "SeekRequest", responses: returns("SeekAnswer"),
 	},
 	{
 		Route: Route{"POST", "/api/v1/consumer-groups/:group/queues/:queue/partitions/:partition/seek", OpSeekPartition, ClassQueueAdmin, CostRequest, AccessReadWrite, true, ByQueue, "move the cursor of a group on a partition"},
