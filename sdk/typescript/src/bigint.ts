@@ -21,7 +21,7 @@ export function stringifyExact(value: unknown, replacer: (key: string, value: un
   return marks === before ? json : json.replace(new RegExp(`"${prefix}(-?\\d+)"`, 'g'), '$1');
 }
 
-/** Is `JSON.parse`, but an integer whose digits a number would change becomes a `bigint`. */
+/** Is `JSON.parse`, but an integer whose value or digits a number would change becomes a `bigint`. */
 export function parseExact(json: string): unknown {
   let marked = '';
   let copied = 0;
@@ -38,11 +38,17 @@ export function parseExact(json: string): unknown {
     if (json[at] === '.' || json[at] === 'e' || json[at] === 'E') continue;
     outside = skipStrings(json, outside, start);
     const digits = json.slice(start, at);
-    if (outside > start || String(Number(digits)) === digits) continue;
+    if (outside > start || fitsNumber(digits)) continue;
     marked += `${json.slice(copied, start)}"${mark(digits)}"`;
     copied = at;
   }
   return copied === 0 ? JSON.parse(json) : unmark(JSON.parse(marked + json.slice(copied)));
+}
+
+/** A rounded number can print like the integer, but `BigInt` would turn it into another one. */
+function fitsNumber(digits: string): boolean {
+  const rounded = Number(digits);
+  return String(rounded) === digits && BigInt(rounded) === BigInt(digits);
 }
 
 function isDigit(code: number): boolean {

@@ -38,12 +38,13 @@ void it('refuses a name that JSON would lose or the server would refuse', () => 
   }
 });
 
-void it('decodes an integer as bigint only if a number would change its digits', () => {
+void it('decodes an integer as bigint only if a number would change its value or its digits', () => {
   const cases: [string, unknown][] = [
     ['9007199254740992', 9007199254740992],
     ['9007199254740993', 9007199254740993n],
     ['-9007199254740993', -9007199254740993n],
-    ['1152921504606847000', 1152921504606847000],
+    ['1000000000000000000', 1e18],
+    ['1152921504606847000', 1152921504606847000n], // a number would print like it, but equal 2^60
     ['1152921504606846976', 2n ** 60n],
     ['1000000000000000000000', 10n ** 21n],
     ['9007199254740993.5', 9007199254740994],
@@ -62,8 +63,8 @@ void it('decodes the values that it has encoded', () => {
   const lookalike = () => text() + pick(':9007199254740993,', '[ 9007199254740993', '') + text();
   const value = (depth: number): unknown =>
     pick<() => unknown>(
-      () => pick(9007199254740993n, -(10n ** 30n), 2n ** 64n),
-      () => pick(0, 0.30000000000000004, 2 ** 53, 2 ** 60, 1e21, null),
+      () => pick(9007199254740993n, 1850000000000000300n, -(10n ** 30n), 2n ** 64n),
+      () => pick(0, 0.30000000000000004, 2 ** 53, 1e20, 1e21, null),
       lookalike,
       () => (depth ? [value(depth - 1), value(depth - 1), value(depth - 1)] : []),
       () => (depth ? { [lookalike()]: value(depth - 1), ['__proto__']: value(depth - 1) } : {}),
