@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,6 +34,16 @@ func TestCommandGetsItsPayloadOnlyWhenItsGroupWouldDieWithTheWorker(t *testing.T
 	}
 	if got, _ := os.ReadFile(file); string(got) != payload {
 		t.Errorf("the command read %q, want %q", got, payload)
+	}
+}
+
+func TestErrorOfAJobContainsNoKey(t *testing.T) {
+	t.Parallel()
+	secret := "IassVB61_" + strings.Repeat("a-_", 16)
+	args := []string{"sh", "-xc", `false qa_tests "Bearer $0" "$1"`, "qk_live_" + secret, "qa_" + secret}
+	err := NewCommand(args, io.Discard, io.Discard).run(t.Context(), &client.Message{}, func(err error) { t.Error(err) })
+	if err == nil || strings.Contains(err.Error(), secret) || !strings.Contains(err.Error(), "false qa_tests") {
+		t.Errorf("want the traced command without its keys, got %v", err)
 	}
 }
 

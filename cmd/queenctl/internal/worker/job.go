@@ -57,10 +57,13 @@ func validTraceparent(text string) bool {
 	return ids != nil && strings.Trim(ids[1], "0") != "" && strings.Trim(ids[2], "0") != ""
 }
 
-// failure returns a job's error: the handler's status, followed by its output.
+// keyPattern matches API keys and operator keys. A command inherits the worker's key, and a traced script prints it.
+var keyPattern = regexp.MustCompile(`q[ka]_[\w-]{43,}`)
+
+// failure returns a job's error: the handler's status, followed by its output without keys.
 func failure(status error, output []byte) error {
 	if output = bytes.TrimSpace(output); len(output) == 0 {
 		return status
 	}
-	return fmt.Errorf("%w: %s", status, output)
+	return fmt.Errorf("%w: %s", status, keyPattern.ReplaceAll(output, []byte("(key withheld)")))
 }
