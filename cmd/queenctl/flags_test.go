@@ -16,7 +16,7 @@ func TestListsAreTrimmed(t *testing.T) {
 		t.Errorf("the key may push to %q", key.Only.Produce)
 	}
 	c.fails("--only-produce is empty", "keys", "create", c.cluster, "unrestricted", "--only-produce", " , ")
-	if got, err := parseThresholds("lag=1 , age=1m"); err != nil || *got.LagSeconds != 60 {
+	if got, err := parseThresholds("lag=1 , age=1m"); err != nil || *got["age"] != 60 {
 		t.Errorf("thresholds: %+v, %v", got, err)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -50,14 +49,27 @@ func (a *app) operatorWebhooksCommand() *cobra.Command {
 
 // webhookCommands builds the subcommands with sub, which selects whose webhooks they act on.
 func (a *app) webhookCommands(sub func(verb, params, summary string, run webhookAction) *cobra.Command) []*cobra.Command {
-	var in wire.WebhookConfig
+	var (
+		in         wire.WebhookConfig
+		thresholds thresholdChanges
+	)
 	create := sub("create", "URL", "Create a webhook and print its signing secret", func(ctx context.Context, w control.Webhooks, args []string) error {
 		in.URL = args[0]
+		if thresholds != nil {
+			in.Thresholds = thresholds.applyTo(wire.AlertThresholds{})
+		}
 		return a.printWebhookSecret(w.Create(ctx, in))
 	})
 	update := sub("update", "WEBHOOK [URL]", "Change, enable or disable a webhook", func(ctx context.Context, w control.Webhooks, args []string) error {
-		if in.URL = optional(args, 1); in.URL == "" && in.Events == nil && in.Active == nil && in.Thresholds == nil {
+		if in.URL = optional(args, 1); in.URL == "" && in.Events == nil && in.Active == nil && thresholds == nil {
 			return errors.New("nothing to change: give a URL, --events, --active or --thresholds")
+		}
+		if thresholds != nil {
+			hook, err := w.Get(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			in.Thresholds = thresholds.applyTo(hook.Thresholds)
 		}
 		return webhookTable.printer(a)(w.Update(ctx, args[0], in))
 	})
@@ -69,7 +81,8 @@ func (a *app) webhookCommands(sub func(verb, params, summary string, run webhook
 			}
 		}
 		cmd.Flags().Var(ifGiven(&in.Active, strconv.ParseBool), "active", "true, or false to stop sending")
-		cmd.Flags().Var(ifGiven(&in.Thresholds, parseThresholds), "thresholds", "alert above these `limits`, such as lag=10k,age=5m,dead-letters=0, or none")
+		cmd.Flags().Var(parsed(&thresholds, parseThresholds), "thresholds",
+			"alert above these `limits`, such as lag=10k,age=5m,dead-letters=0; lag=none removes one, and none all")
 	}
 	filter := largePages()
 	deliveries := sub("deliveries", "WEBHOOK", "List deliveries, newest first; --json includes data and attempts", func(ctx context.Context, w control.Webhooks, args []string) error {
@@ -95,29 +108,49 @@ func (a *app) webhookCommands(sub func(verb, params, summary string, run webhook
 	}
 }
 
-func parseThresholds(text string) (t wire.AlertThresholds, err error) {
-	if text == "none" {
-		return t, nil
+// thresholdChanges has the thresholds that --thresholds names. A nil value removes one.
+type thresholdChanges map[string]*int64
+
+func thresholdFields(t *wire.AlertThresholds) map[string]**int64 {
+	return map[string]**int64{"lag": &t.LagMessages, "age": &t.LagSeconds, "dead-letters": &t.DeadLetters}
+}
+
+func (c thresholdChanges) applyTo(t wire.AlertThresholds) *wire.AlertThresholds {
+	for name, value := range c {
+		*thresholdFields(&t)[name] = value
 	}
+	return &t
+}
+
+func parseThresholds(text string) (thresholdChanges, error) {
+	if text == "none" {
+		text = "lag=none,age=none,dead-letters=none"
+	}
+	changes, known := thresholdChanges{}, thresholdFields(&wire.AlertThresholds{})
 	for pair := range strings.SplitSeq(text, ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(pair), "=")
-		field := map[string]**int64{"lag": &t.LagMessages, "age": &t.LagSeconds, "dead-letters": &t.DeadLetters}[name]
-		if field == nil || *field != nil {
-			return t, fmt.Errorf("%q: give each of lag=COUNT, age=DURATION and dead-letters=COUNT at most once", pair)
+		if _, repeated := changes[name]; repeated || known[name] == nil {
+			return nil, fmt.Errorf("%q: give each of lag=COUNT, age=DURATION and dead-letters=COUNT at most once", pair)
 		}
-		var n int64
-		if name == "age" {
-			var age time.Duration
-			age, err = parseSeconds(value)
-			n = int64(age.Seconds())
-		} else {
-			n, err = parse.Count(value)
+		threshold, err := parseThreshold(name, value)
+		if err != nil {
+			return nil, err
 		}
-		if *field = &n; err != nil {
-			return t, err
-		}
+		changes[name] = threshold
 	}
-	return t, nil
+	return changes, nil
+}
+
+func parseThreshold(name, value string) (*int64, error) {
+	switch {
+	case value == "none":
+		return nil, nil
+	case name == "age":
+		age, err := parseSeconds(value)
+		return new(int64(age.Seconds())), err
+	}
+	n, err := parse.Count(value)
+	return &n, err
 }
 
 func (a *app) deleteWebhook(ctx context.Context, w control.Webhooks, args []string) error {

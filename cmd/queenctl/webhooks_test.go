@@ -3,6 +3,7 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -23,6 +24,19 @@ func TestWebhookCommands(t *testing.T) {
 	c.prints("whsec_", "webhooks", "rotate", c.cluster, id)
 	c.prints(`"lag_seconds": 300`, "webhooks", "update", c.cluster, id, "--thresholds", "lag=10k,age=5m,dead-letters=0", "--json")
 	c.fails("at most once", "webhooks", "update", c.cluster, id, "--thresholds", "lags=1")
+	for _, step := range []struct {
+		flag string
+		want wire.AlertThresholds
+	}{
+		{"lag=5", wire.AlertThresholds{LagMessages: new(int64(5)), LagSeconds: new(int64(300)), DeadLetters: new(int64(0))}},
+		{"age=none,dead-letters=2", wire.AlertThresholds{LagMessages: new(int64(5)), DeadLetters: new(int64(2))}},
+		{"none", wire.AlertThresholds{}},
+	} {
+		hook := decode[wire.Webhook](c, "webhooks", "update", c.cluster, id, "--thresholds", step.flag)
+		if !reflect.DeepEqual(hook.Thresholds, step.want) {
+			t.Errorf("wrong thresholds after --thresholds %s: %s", step.flag, c.ok("webhooks", "list", c.cluster, "--json"))
+		}
+	}
 
 	delivery := decode[wire.WebhookDelivery](c, "webhooks", "test", c.cluster, id).ID.String()
 	c.prints(delivery, "webhooks", "deliveries", c.cluster, id, "--status", "pending")
