@@ -43,7 +43,9 @@ test('the getting-started examples run as shown, in every language', async ({ ui
   const inProject = { cwd: project, env };
   const withEnvironment = async (script: string) => `set -e\n${await shown('Environment')}\n${script}`;
   const script = await withEnvironment(`${await shown('Push example')}\n${await shown('Consume example')}`);
+  await tenant.api('POST', '/configure', { queue: 'orders', options: { retentionSeconds: 60 } }); // inactive
   expect(paste(script, inProject)).toContain('"data":{"hello":"world"}');
+  expect(await tenant.api('GET', '/resources/queues/orders')).toMatchObject({ options: { retentionSeconds: 0 } });
   const anyLanguage = ui.main.getByRole('link', { name: 'any language' });
   await expect(anyLanguage).toHaveAttribute('href', '/docs/guides/any-language');
 

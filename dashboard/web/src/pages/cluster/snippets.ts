@@ -4,7 +4,7 @@ import { standalone } from '../../api/session';
 const api = `${location.origin}/api/v1`;
 const pushBody = '{"items":[{"queue":"orders","payload":{"hello":"world"}}]}';
 const configureBody =
-  '{"queue":"orders","mode":"merge","options":{"retentionEnabled":true,"completedRetentionSeconds":3600}}';
+  '{"queue":"orders","mode":"merge","options":{"retentionEnabled":true,"retentionSeconds":0,"completedRetentionSeconds":3600}}';
 const pop = '/pop/queue/orders?consumerGroup=workers&subscriptionMode=all&wait=true';
 
 const curl = (key: string) => (standalone ? 'curl -sS' : `curl -sS -H "Authorization: Bearer ${key}"`);
