@@ -150,7 +150,11 @@ func (a *app) diff(ctx context.Context, s *manifest.Server, files fileFlags) ([]
 	if err != nil {
 		return nil, err
 	}
-	return s.Diff(ctx, &wanted)
+	changes, err := s.Diff(ctx, &wanted)
+	if !isTerminal(a.stdout) { // a log has more readers than a payload
+		manifest.WithholdPayloads(changes)
+	}
+	return changes, err
 }
 
 func (a *app) apply(ctx context.Context, changes []*manifest.Change, secretsFile string) (err error) {

@@ -216,6 +216,41 @@ func TestApplyFailsWhileARevertedScheduleOrKeyExists(t *testing.T) {
 	c.ok("queues", "get", "r")
 }
 
+func TestApplyNoticesTheRevertOfAWholeListOfKeys(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	ci := c.asTenant("--scopes", "admin,keys,produce")
+	const file = "clusters: [{slug: $, queues: [{name: q}]%s}]"
+	first := fmt.Sprintf(file, "")
+	ci.config(first).converges() // the keys that others have created are no drift
+	ci.part("keys: [{name: web, scopes: [produce]}]").converges()
+
+	ci.config(first).exits(exitFailure, "apply -f -", "cannot reconcile key $/web")
+	ci.config(first).exits(0, "diff -f - --skip keys", "No changes.")
+	ci.config(fmt.Sprintf(file, ", ignore_unlisted: [keys]")).exits(0, "diff -f -", "No changes.")
+	web := decode[[]wire.APIKey](ci, "keys", "list", c.cluster, "--search", "web")[0].PublicID
+	ci.ok("keys", "revoke", c.cluster, web, "--yes")
+	ci.config(first).exits(0, "diff -f -", "No changes.")
+
+	ci.env["QUEENCTL_KEY"] = c.ok("keys", "create", c.cluster, "queues-only", "--scopes", "admin")
+	ci.config(first).eventually("No changes.", "diff", "-f", "-")
+}
+
+func TestDiffPrintsNoPayloadWithoutATerminal(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	const schedule = `schedules: [{name: s, queue: q, cron: "@yearly", payload: {token: secret-%d}}]`
+	for version := range 2 {
+		for _, command := range []string{"diff --exit-code=false", "diff --exit-code=false --json", "apply --yes"} {
+			out := c.part(fmt.Sprintf(schedule, version)).ok(append(strings.Fields(command), "-f", "-")...)
+			if strings.Contains(out, "secret-") || !strings.Contains(out, "(20 bytes)") {
+				t.Errorf("%s printed %s, want only the payload's size", command, out)
+			}
+		}
+	}
+	c.prints("secret-1", "export", "--cluster", c.cluster)
+}
+
 // The period of each queue is stored, but switched off.
 func TestSettingARetentionPeriodActivatesNoOther(t *testing.T) {
 	t.Parallel()

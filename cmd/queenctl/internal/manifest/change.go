@@ -41,6 +41,23 @@ func (c *Change) String() string {
 // CreatesSecret reports whether Apply will set Secret.
 func (c *Change) CreatesSecret() bool { return c.Kind == keyKind.name && c.New }
 
+// WithholdPayloads makes changes show only the size of each schedule's payload.
+func WithholdPayloads(changes []*Change) {
+	size := func(text string) string {
+		if text == "" {
+			return ""
+		}
+		return fmt.Sprintf("(%d bytes)", len(text))
+	}
+	for _, c := range changes {
+		for i := range c.Fields {
+			if f := &c.Fields[i]; c.Kind == scheduleKind.name && f.Field == "payload" {
+				f.From, f.To = size(f.From), size(f.To)
+			}
+		}
+	}
+}
+
 func (c *Change) riskf(format string, args ...any) {
 	c.Risks = append(c.Risks, fmt.Sprintf(format, args...))
 }

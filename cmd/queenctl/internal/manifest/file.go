@@ -43,7 +43,8 @@ type completeLists map[string]coverage
 type coverage int
 
 const (
-	omitted coverage = iota + 1 // an entry lacks the list, so it is empty
+	ownKeys coverage = iota + 1 // an entry that is not exact lacks keys, so only the keys that the caller has created are drift
+	omitted                     // an entry lacks the list, so it is empty
 	ignored                     // ignore_unlisted names it
 	written                     // an entry has it, and does not ignore it
 )
@@ -68,6 +69,8 @@ func (c *completeLists) add(at source, field func(name string) *yaml.Node, lists
 			level = written
 		case at.exact, list == "schedules" && field("queues") != nil: // or the revert of a first schedule would go unseen
 			level = omitted
+		case list == "keys":
+			level = ownKeys
 		}
 		*c = merged(*c, completeLists{list: max(level, (*c)[list])})
 	}

@@ -161,7 +161,35 @@ func (keys clusterKeys) check(e *entry, result values) (key wire.APIKey, _ error
 	return key, keys.checkManaged(e, key)
 }
 
+// reportOwnKeys finds the keys that a reverted list may have created. It compares the creator's name, which a rotation keeps.
+func (d *differ) reportOwnKeys(ctx context.Context, c *clusterSpec) error {
+	keys, err := d.loadKeys(ctx, c.name)
+	if status(err) == http.StatusForbidden { // such a caller cannot have created keys
+		return nil
+	}
+	if err != nil {
+		return trouble(c.wrap("keys", err))
+	}
+	d.reportKeys(c, keys, func(k wire.APIKey) bool {
+		return keys.caller != nil && k.Name != keys.caller.Name && k.CreatedBy != nil && k.CreatedBy.KeyName == keys.caller.Name
+	})
+	return nil
+}
+
+func (d *differ) reportKeys(c *clusterSpec, keys clusterKeys, isUnlisted func(wire.APIKey) bool) {
+	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
+		for _, k := range keys.current[name] {
+			if isUnlisted(k) {
+				d.changes = append(d.changes, &Change{Kind: keyKind.name, Cluster: c.name, Name: name, PublicID: k.PublicID, Unlisted: true})
+			}
+		}
+	}
+}
+
 func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err error) {
+	if c.complete[keyKind.plural()] == ownKeys && d.APIKey != "" {
+		return d.reportOwnKeys(ctx, c)
+	}
 	var keys clusterKeys
 	if c.lists(keyKind) && !t.isNew {
 		if keys, err = d.loadKeys(ctx, c.name); err != nil {
@@ -189,12 +217,8 @@ func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err err
 			return err
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
-		for _, k := range keys.current[name] {
-			if !listed[k.ID] && c.complete.has(keyKind.plural()) {
-				d.changes = append(d.changes, &Change{Kind: keyKind.name, Cluster: c.name, Name: name, PublicID: k.PublicID, Unlisted: true})
-			}
-		}
+	if c.complete.has(keyKind.plural()) {
+		d.reportKeys(c, keys, func(k wire.APIKey) bool { return !listed[k.ID] })
 	}
 	return nil
 }
