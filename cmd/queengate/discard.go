@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/conf"
@@ -115,6 +117,9 @@ func (d *discarding) discardMessages(ctx context.Context) error {
 	if err := queues.Prepare(ctx); err != nil {
 		return fmt.Errorf("postgres.dsn: %w", err)
 	}
+	if err := d.requireStopped(ctx, queues.Pool, "queengate-broker", "queengate-engine"); err != nil {
+		return err
+	}
 	found, err := cell.FindUnreadable(ctx, queues.Pool, keys, d.confirmed)
 	if err != nil {
 		return err
@@ -137,6 +142,9 @@ func (d *discarding) discardSecrets(ctx context.Context) error {
 		return err
 	}
 	defer control.Close()
+	if err := d.requireStopped(ctx, control, "queengate-gateway"); err != nil {
+		return err
+	}
 	cellKey, err := d.cellKey()
 	if err != nil {
 		return err
@@ -160,6 +168,24 @@ func (d *discarding) discardSecrets(ctx context.Context) error {
 				return fmt.Errorf("discard %s: %w", v.Name, err)
 			}
 		}
+	}
+	return nil
+}
+
+// requireStopped refuses --yes while one of these applications uses the database. A server that runs has passed the check of
+// its keys, so it can probably read what this command cannot.
+func (d *discarding) requireStopped(ctx context.Context, pool *pgxpool.Pool, applications ...string) error {
+	if !d.confirmed {
+		return nil
+	}
+	const query = `SELECT coalesce(string_agg(DISTINCT concat_ws(' at ', application_name, host(client_addr)), ', '), '')
+		FROM pg_stat_activity WHERE datname = current_database() AND application_name = ANY ($1)`
+	var connected string
+	if err := pool.QueryRow(ctx, query, applications).Scan(&connected); err != nil {
+		return fmt.Errorf("look for running servers: %w", err)
+	}
+	if connected != "" {
+		return fmt.Errorf("running servers may have the missing key: %s; copy their keys, or stop them to discard the data", connected)
 	}
 	return nil
 }

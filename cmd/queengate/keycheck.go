@@ -22,8 +22,9 @@ import (
 
 // The remedies for a missing key.
 const (
-	discardMessagesHint = "if it is lost, run `queengate discard-unreadable --messages` (docs/operations/encryption.md)"
-	discardSecretsHint  = "if it is lost, run `queengate discard-unreadable --secrets` (docs/operations/encryption.md)"
+	discardMessagesHint = "if it is lost, run `queengate discard-unreadable --messages` " + discardSettingsHint
+	discardSecretsHint  = "if it is lost, run `queengate discard-unreadable --secrets` " + discardSettingsHint
+	discardSettingsHint = "with the same settings, and --data for `up` (docs/operations/encryption.md)"
 )
 
 // checkEncryptionKeys fails if the broker could read none of the encrypted messages.

@@ -263,14 +263,23 @@ func TestServersStartThroughKeyRotationsButNotWithoutTheirKeys(t *testing.T) {
 		gateway:      {[]string{"QUEENGATE_ACME_STORAGE_KEYS=" + wrongKey}, "--secrets"},
 		c.Brokers[0]: {[]string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + wrongKey, noReadKey}, "--messages"},
 	} {
+		discard := func() ([]byte, error) {
+			cmd := c.Command("discard-unreadable", lost.flag, "--yes")
+			cmd.Env = slices.Concat(cmd.Env, s.Env, lost.env)
+			return cmd.CombinedOutput()
+		}
+		if out, err := discard(); err == nil || !strings.Contains(string(out), "running servers may have the missing key") {
+			t.Fatalf("%s beside a running %s: %v\n%s", lost.flag, s.Command, err, out)
+		}
 		s.Stop(t)
+		if s != gateway {
+			c.Brokers[1].Stop(t)
+		}
 		s.Env = append(s.Env, lost.env...)
 		if err := s.TryStart(t); err == nil || !strings.Contains(err.Error(), "discard-unreadable "+lost.flag) {
 			t.Fatalf("a %s with another key: %v", s.Command, err)
 		}
-		cmd := c.Command("discard-unreadable", lost.flag, "--yes")
-		cmd.Env = append(cmd.Env, s.Env...)
-		if out, err := cmd.CombinedOutput(); err != nil {
+		if out, err := discard(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		stack.StartServers(t, s)
