@@ -140,7 +140,6 @@ func TestACopyCannotHarmItsOriginal(t *testing.T) {
 
 	// A running gateway stops when the cell is taken from it.
 	restored.Stop()
-	standby.Exec(`UPDATE queengate.incarnation_heartbeats SET heartbeat = heartbeat + 60000`) // ends its time as the source of a move
 	s.Run(t, "reconcile", "--take-over", "--cell-key", s.CellKey())
 	stack.StartServers(t, gateway)
 	serveFor(time.Second)

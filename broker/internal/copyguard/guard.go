@@ -125,7 +125,8 @@ func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verd
 		g.requestSync()
 		return lineage.Unknown, !lost
 	}
-	if g.admit(l, 0, now) {
+	// The source of a move is served, but must still wait to take the cell back.
+	if g.admit(l, 0, now) && (reason != lineage.TakeOver || l.ID() == g.record.Owner.ID()) {
 		return g.accept(l, reason, now), false
 	}
 
@@ -192,9 +193,6 @@ func (g *Guard) accept(l lineage.Lineage, reason lineage.Reason, now time.Time) 
 	g.progress.observe(g.record.Owner, now)
 	switch m := &g.record.Move; {
 	case l.ID() != g.record.Owner.ID():
-		if reason == lineage.TakeOver { // it is served, but the command must not report that it owns the cell
-			return lineage.Waiting
-		}
 	case reason == lineage.ReadOnly:
 		g.progress.readOnly = true
 	case reason == lineage.TakeOver:

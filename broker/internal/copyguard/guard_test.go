@@ -235,6 +235,20 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 			c.run(2, production, "x:9,a:2 starting=accepted", "a:5 take-over=waiting")
 			c.run(2, recovered, "b:a,a:*=refused", "a:5=refused")
 		},
+		"the operator undoes a take-over once the copy's gateways have stopped": func(c *testCell) {
+			c.run(10, production, copied)
+			c.run(1, "x:9,a:2 take-over=accepted")
+			for heartbeat := 10; heartbeat < 14; heartbeat++ {
+				c.run(3, fmt.Sprintf("x:%d,a:2=accepted", heartbeat), "a:5 take-over=waiting")
+			}
+			c.run(3, "a:5 take-over=accepted")
+			c.run(2, "a:20=accepted", "x:21,a:2=copy")
+		},
+		"gateways follow a failover one by one after a take-over was undone": func(c *testCell) {
+			c.run(6, "x:9,a:2 take-over=accepted")
+			c.run(6, "a:5 take-over=accepted")
+			c.run(1, "a:20=accepted", "b:0,a:*=accepted", "a:20=accepted")
+		},
 		"the operator cannot take over from a writable original": func(c *testCell) {
 			for heartbeat := 10; heartbeat < 20; heartbeat++ {
 				c.run(3, fmt.Sprintf("a:%d=accepted", heartbeat), "x:9,a:5 take-over=waiting")

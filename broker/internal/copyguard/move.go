@@ -44,6 +44,7 @@ func (r *record) moveTo(l lineage.Lineage, lossless bool, now time.Time) {
 		m.Sources, m.Heartbeat = append(m.Sources, r.Move.Sources...), r.Move.Heartbeat
 	}
 	m.Sources = append(m.Sources, r.Former...)
+	m.Sources = slices.DeleteFunc(m.Sources, func(id string) bool { return id == l.ID() }) // a move can be undone
 	m.Sources = m.Sources[:min(len(m.Sources), maxFormer)]
 	for _, in := range slices.Concat(r.Owner, l) { // l may have a heartbeat that was never announced
 		if in.Heartbeat != lineage.Followed && slices.Contains(m.Sources, in.ID) {
