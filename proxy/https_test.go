@@ -97,6 +97,25 @@ func TestAnUnlistedProxyDoesNotWidenAKeysNetworks(t *testing.T) {
 		}
 		unrestricted.ask(peer+unrestricted.push(aPush, header)).want(t, 201)
 	}
+	for headers, status := range map[string]int{
+		"X-Real-IP: 192.0.2.1":                              403,
+		"X-Real-IP: 192.0.2.1\r\nX-Forwarded-For: 10.0.0.7": 403,
+		"X-Real-IP: 10.0.0.7\r\nX-Forwarded-For: 192.0.2.1": 403,
+		"Forwarded: proto=https;For=192.0.2.1":              403,
+		`Forwarded: for="[2001:db8::1]:4711"`:               403,
+		`Forwarded: for=10.0.0.7;by=", for=192.0.2.1`:       403,
+		"Forwarded: for=192.0.2.1, for=10.0.0.6":            403,
+		"Forwarded: for=_hidden":                            403,
+		"X-Real-IP: 10.0.0.7":                               201,
+		`Forwarded: for="10.0.0.7:4711";by=192.0.2.1`:       201,
+		"Forwarded: for=192.168.1.20, for=198.51.100.9":     201,
+		"Forwarded: proto=https":                            201,
+	} {
+		if r := w.ask(proxyHeader(t, 1, "10.0.0.5") + w.push(aPush, headers)); r.StatusCode != status {
+			t.Errorf("%q: got %d %s, want %d", headers, r.StatusCode, r.body, status)
+		}
+		w.ask(proxyHeader(t, 1, "198.51.100.9")+w.push(aPush, headers)).want(t, 201)
+	}
 	if got := w.ask(proxyHeader(t, 1, "10.0.0.5") + w.head("GET", "/claims", "X-Forwarded-For: 192.0.2.1")).body; got != "[192.0.2.1]" {
 		t.Errorf("a mounted handler got the claimed addresses %s", got)
 	}
@@ -104,4 +123,6 @@ func TestAnUnlistedProxyDoesNotWidenAKeysNetworks(t *testing.T) {
 	behindListed := setup(t, options{contents: restrictKey, config: func(c *Config) { c.TrustedProxies = loopback }})
 	behindListed.ask(behindListed.push(aPush, "X-Forwarded-For: 192.0.2.1, 10.0.0.5")).want(t, 403)
 	behindListed.ask(behindListed.push(aPush, "X-Forwarded-For: 192.168.1.20, 198.51.100.9")).want(t, 201)
+	behindListed.ask(behindListed.push(aPush, "X-Real-IP: 192.0.2.1")).want(t, 403)
+	behindListed.ask(behindListed.push(aPush, "X-Real-IP: 192.0.2.1", "X-Forwarded-For: 10.0.0.7")).want(t, 201)
 }

@@ -109,7 +109,7 @@ var (
 	errKeyNotYet    = wire.Errorf(wire.Unauthorized, "the API key is not valid yet")
 	errKeyExpired   = wire.Errorf(wire.KeyExpired, "")
 	errAddress      = wire.Errorf(wire.Forbidden, "the API key may not be used from this address")
-	errClaimed      = wire.Errorf(wire.Forbidden, "the API key may not be used from the address in X-Forwarded-For")
+	errClaimed      = wire.Errorf(wire.Forbidden, "the API key may not be used from the address that a proxy reports")
 )
 
 // KeyUnknown reports whether e, which came of Verify, says that a key is not in the snapshot. It may be newer.

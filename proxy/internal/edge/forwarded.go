@@ -74,26 +74,54 @@ func (a *Acceptor) ApplyForwarded(h *fasthttp.RequestHeader, c *Client) *wire.Er
 	if scheme := forwardedScheme(h); c.trusted && scheme != "" {
 		c.HTTPS = scheme == "https"
 	}
-	trusted, last := c.trusted, c.Addr
-	for _, entry := range slices.Backward(listHeader(h, fasthttp.HeaderXForwardedFor)) {
-		addr := parseHop(entry)
-		switch {
-		case trusted && !addr.IsValid():
-			return Malformed("X-Forwarded-For: the entry added by a trusted proxy is not an IP address")
-		case trusted:
-			c.Addr, c.Text = addr, addr.String()
-			trusted = a.proxies.containsHop(addr, netip.Addr{})
-		case isInternal(last):
-			c.Claimed = append(c.Claimed, addr)
-		default:
-			return nil // a proxy on a public address is the tenant's own, and counts as the client
-		}
-		last = addr
+	hops := listHeader(h, fasthttp.HeaderXForwardedFor)
+	if !c.trusted || len(hops) == 0 {
+		// A proxy passes on the headers that it does not write itself, so none of the three may override another.
+		c.claim(listHeader(h, headerRealIP))
+		c.claim(forwardedHops(h))
 	}
+	for trusted := c.trusted; trusted && len(hops) > 0; hops = hops[:len(hops)-1] {
+		addr := parseHop(hops[len(hops)-1])
+		if !addr.IsValid() {
+			return Malformed("X-Forwarded-For: the entry added by a trusted proxy is not an IP address")
+		}
+		c.Addr, c.Text = addr, addr.String()
+		trusted = a.proxies.containsHop(addr, netip.Addr{})
+	}
+	c.claim(hops)
 	return nil
 }
 
-// parseHop returns the address in an entry of X-Forwarded-For, or the zero value.
+const headerRealIP = "X-Real-IP"
+
+// claim adds to c.Claimed the hops before c.Addr, from the last one back. It stops at a public address: a proxy there is the
+// tenant's own, and counts as the client.
+func (c *Client) claim(hops []string) {
+	last := c.Addr
+	for _, hop := range slices.Backward(hops) {
+		if !isInternal(last) {
+			return
+		}
+		last = parseHop(hop)
+		c.Claimed = append(c.Claimed, last)
+	}
+}
+
+// forwardedHops returns the values of the "for" parameters in Forwarded (RFC 7239). It also splits inside quotes, so that a
+// client's open quote cannot hide the element that a proxy appends.
+func forwardedHops(h *fasthttp.RequestHeader) (hops []string) {
+	for _, element := range listHeader(h, fasthttp.HeaderForwarded) {
+		for pair := range strings.SplitSeq(element, ";") {
+			name, value, _ := strings.Cut(strings.TrimSpace(pair), "=")
+			if strings.EqualFold(name, "for") {
+				hops = append(hops, strings.Trim(value, `"`))
+			}
+		}
+	}
+	return hops
+}
+
+// parseHop returns the address of a hop that a header names, or the zero value.
 func parseHop(entry string) netip.Addr {
 	addr, err := netip.ParseAddr(strings.Trim(entry, "[]"))
 	if err != nil {
