@@ -16,6 +16,10 @@ var batches = batchRegistry{leases: map[string]*leasedBatch{}}
 // forgetAfter is how long an abandoned lease is remembered beyond its expiry. The server extends leases after an outage.
 const forgetAfter = time.Hour
 
+// manyLeases is the number of leases from which expired ones are dropped at once. It bounds the memory of a program that hands its
+// messages to another process.
+const manyLeases = 10_000
+
 type batchRegistry struct {
 	mu      sync.Mutex
 	leases  map[string]*leasedBatch // by lease id
@@ -47,8 +51,12 @@ func (r *batchRegistry) add(messages []Message, length time.Duration) {
 	if len(r.leases) < r.sweepAt {
 		return
 	}
+	grace := forgetAfter
+	if len(r.leases) >= manyLeases {
+		grace = 0
+	}
 	for id, other := range r.leases {
-		if time.Since(other.expiry) > forgetAfter {
+		if time.Since(other.expiry) > grace {
 			delete(r.leases, id)
 		}
 	}

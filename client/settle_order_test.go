@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -131,4 +132,17 @@ func TestAbandonedLeasesAreForgotten(t *testing.T) {
 			t.Errorf("remembered %v, want only the extended and the new lease", r.leases)
 		}
 	})
+}
+
+func TestLeasesThatAnotherProcessSettlesAreForgotten(t *testing.T) {
+	t.Parallel()
+	r := batchRegistry{leases: map[string]*leasedBatch{}}
+	r.add([]Message{{LeaseID: "live"}, {LeaseID: "live", Offset: 1}}, time.Hour)
+	for i := range 10 * manyLeases {
+		id := strconv.Itoa(i)
+		r.add([]Message{{LeaseID: id}, {LeaseID: id, Offset: 1}}, -time.Second)
+	}
+	if len(r.leases) > 3*manyLeases || r.leases["live"] == nil {
+		t.Errorf("%d leases are remembered; the live one: %v", len(r.leases), r.leases["live"])
+	}
 }
