@@ -3,11 +3,12 @@
 package e2e
 
 import (
+	"bytes"
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -40,18 +41,29 @@ func kafkaRequestsInFlightAreStoredInTime(k *kafkaCluster) {
 	k.awaitUsage(requests*records, 0)
 }
 
-func kafkaPythonIsNotToldToRetryBeyondTheOverdraft(k *kafkaCluster) {
+func kafkaPythonRetriesOnlyASingleRequestBeyondTheOverdraft(k *kafkaCluster) {
 	k.create("t", 1)
 	k.c.override(k.T, `{"max_msgs_per_sec":10,"msgs_burst":20}`)
 	k.c.settle(k.T)
 	got, _ := k.produceRaw("t", time.Minute, rawBatch(-1, -1, 20_000, "1"))
 	k.wantCode("a batch that uses the overdraft up", got[0].ErrorCode, nil)
 
-	python := k.dial(k.c.produce, kgo.ClientID("kafka-python-producer-1"))
-	resp := kafkaRequest[*kmsg.ProduceResponse](k, python, produceRequest(-1, 1, rawBatch(-1, -1, 1, "1")))
-	refused := resp.Topics[0].Partitions[0]
-	k.wantCode("kafka-python's batch", refused.ErrorCode, kerr.PolicyViolation)
-	if !strings.Contains(*refused.ErrorMessage, "overdraft") {
-		k.Errorf("the message is %q", *refused.ErrorMessage)
+	request := produceRequest(-1, 1000, rawBatch(-1, -1, 1, "1"))
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID("kafka-python-producer-1")).AppendRequest(nil, request, 1)
+	for inFlight, want := range map[int]*kerr.Error{1: kerr.NotEnoughReplicas, 2: kerr.PolicyViolation} {
+		c := k.connect(k.c.produce)
+		_, err := c.Write(bytes.Repeat(frame, inFlight))
+		k.ok(err)
+		for range inFlight {
+			response, err := readKafkaFrame(c)
+			k.ok(err)
+			decoded, err := decodeKafkaResponse(request, response)
+			k.ok(err)
+			refused := decoded.(*kmsg.ProduceResponse).Topics[0].Partitions[0]
+			k.wantCode(fmt.Sprint(inFlight, " in flight"), refused.ErrorCode, want)
+			if want == kerr.PolicyViolation && !strings.Contains(*refused.ErrorMessage, "overdraft") {
+				k.Errorf("the message is %q", *refused.ErrorMessage)
+			}
+		}
 	}
 }

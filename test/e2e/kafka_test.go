@@ -35,7 +35,7 @@ func TestKafka(t *testing.T) {
 		"rates":           kafkaRates,
 		"pipelining":      kafkaNothingOvertakesARefusedRequest,
 		"overdraft":       kafkaRequestsInFlightAreStoredInTime,
-		"overdraft limit": kafkaPythonIsNotToldToRetryBeyondTheOverdraft,
+		"overdraft limit": kafkaPythonRetriesOnlyASingleRequestBeyondTheOverdraft,
 		"unacked":         kafkaUnackedRecordsOutliveTheirProducer,
 		"large":           kafkaLargeBatchesAreStoredWhole,
 		"whole batch":     kafkaRefusedBatchesStoreNoPart,

@@ -54,6 +54,7 @@ type conn struct {
 	rawToken  bool   // the next frame is a SASL token without a header
 	loggedIn  bool
 
+	ahead     []byte // the start of the next request, if awaitNextRequest has read it
 	arrivals  arrivals
 	sequences sequences
 	fetched   map[[16]byte]string // the names of the topics in the last Fetch, by id
@@ -90,7 +91,9 @@ func (c *conn) run() error {
 			deadline = time.Now().Add(idleTime)
 		}
 		var size [4]byte
-		if err := c.readIdle(c.stream, size[:], deadline); err != nil {
+		known := copy(size[:], c.ahead)
+		c.ahead = nil
+		if err := c.readIdle(c.stream, size[known:], deadline); err != nil {
 			return err
 		}
 		c.start, c.retryAt = time.Now(), time.Time{}
@@ -167,6 +170,19 @@ func (c *conn) readIdle(from io.Reader, p []byte, deadline time.Time) error {
 	c.idle = false
 	c.mu.Unlock()
 	return err
+}
+
+// awaitNextRequest reports whether another request arrives by the deadline. It has to read, because TLS may hold that request already.
+func (c *conn) awaitNextRequest(deadline time.Time) bool {
+	if c.ahead != nil || c.session.Unread() > 0 {
+		return true
+	}
+	wait := max(time.Until(deadline), 10*time.Millisecond) // a read after its deadline does not look at the socket
+	first := make([]byte, 1)
+	if c.readIdle(c.stream, first, time.Now().Add(wait)) == nil {
+		c.ahead = first
+	}
+	return c.ahead != nil
 }
 
 func (c *conn) interruptOnDrain(done <-chan struct{}) {

@@ -45,6 +45,7 @@ type scripted struct {
 	peer    edge.Client
 	refusal *wire.Error
 	topics  string // without a refusal, the body of every response
+	staysUp bool   // the gateway does not drain
 	cluster uuid.UUID
 	budget  *capacity.Budget
 	load    capacity.Cluster
@@ -108,7 +109,9 @@ func newScripted(refusal *wire.Error) *scripted {
 func (s *scripted) serve(t *testing.T, input ...[]byte) (responses [][]byte) {
 	t.Helper()
 	drained := make(chan struct{})
-	close(drained) // so that nothing pauses
+	if !s.staysUp {
+		close(drained) // so that nothing pauses
+	}
 	s.input = bytes.NewReader(slices.Concat(input...))
 	server := &Server{Log: slog.New(slog.DiscardHandler), MaxFrameBytes: 4 << 20, Draining: drained}
 	c := &conn{server: server, session: s, stream: s}

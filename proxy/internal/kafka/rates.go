@@ -31,8 +31,10 @@ func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Du
 	case !r.limited():
 		return debt, r
 	case c.isKafkaPython() && batches[0].ProducerID < 0 && r.byMessageRate():
-		// It would store the requests in flight in reverse order after an error that it retries, or after its timeout.
-		r.Error = wire.Errorf(wire.QuotaExceeded, "%s, and so is its overdraft; send records more slowly", r.Text())
+		// With several requests in flight, it would store them in reverse order after an error that it retries, or after its timeout.
+		if c.queued > 0 || c.awaitNextRequest(deadline) {
+			r.Error = wire.Errorf(wire.QuotaExceeded, "%s, and so is its overdraft; send records more slowly", r.Text())
+		}
 	case time.Now().Before(deadline):
 		return c.attempt(batches, time.Until(deadline), false)
 	}
