@@ -46,6 +46,7 @@ const neighbourRows = `SET LOCAL search_path = queengate; SET LOCAL session_repl
 
 // writes has one statement per line. Together they must reach every routine that takes the write lock.
 const writes = `create_cell('eu3', 'http://127.0.0.1:1'), set_cell('eu3'), set_cell_placement('eu3', NULL, 'eu', 1), set_cell_disk('eu3', 1), delete_cell('eu3')
+set_cell_database('eu2', '20270101-000000-000000')
 create_plan('p', 'P'), set_plan_cell_class('p', 'dedicated'), delete_plan('p'), set_plan('free'), set_plan_policies('free')
 set_plan_offer('free', '{"currency": "EUR"}', true)
 apply_price_changes()

@@ -155,8 +155,10 @@ func TestTheBillEqualsTheClientsLedgerWithEveryFeature(t *testing.T) {
 	note("replay", int(moved), 0)
 	op.awaitBill(c.slug, ledger)
 	note("replay", int(q.awaitRedrive(q.redrive("failing", 1000), redriveEnded).Progress.Moved), 0)
-	if got := len(pop("failing", "g", 100)); got != 24 {
-		t.Errorf("the queue has %d messages, want 24", got)
+	copies := len(c.pop(t, "failing", "wait=true&batch=100").Messages)
+	note("delivery", 0, copies)
+	if originals := len(pop("failing", "g", 100)); copies != 12 || originals != 12 {
+		t.Errorf("the queue has %d copies and %d originals, want 12 of each", copies, originals)
 	}
 	op.awaitBill(c.slug, ledger)
 }
