@@ -17,8 +17,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/jackc/pgx/v5/pgxpool.(*Pool).backgroundHealthCheck"))
+func TestMain(m *testing.M) { goleak.VerifyTestMain(closingPools{m}) }
+
+// closingPools runs the tests, and then closes the pools that they have shared.
+type closingPools struct{ *testing.M }
+
+func (m closingPools) Run() int {
+	defer pgtest.CloseIdle()
+	return m.M.Run()
 }
 
 // world is a database of a test's own with one tenant, a store and a janitor on it.

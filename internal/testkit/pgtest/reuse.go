@@ -45,6 +45,14 @@ func Reused(t testing.TB) *pgxpool.Pool {
 // idleDatabases stay on the server when the process ends, as the templates do.
 var idleDatabases = make(chan *reusable, 4)
 
+// CloseIdle closes the pools that wait to be reused. Call it after the last test, before a check for leaked goroutines.
+func CloseIdle() {
+	for len(idleDatabases) > 0 {
+		db := <-idleDatabases
+		db.pool.Close()
+	}
+}
+
 type reusable struct {
 	name      string
 	pool      *pgxpool.Pool
