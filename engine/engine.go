@@ -59,7 +59,7 @@ func (c *Config) validate() error {
 	case c.Broker.Tenancy || c.Broker.JWT != nil:
 		return errors.New("Broker.Tenancy and Broker.JWT are not supported: run `queengate broker` to authenticate clients")
 	case c.Listener != nil && !isLocal(c.Listener.Addr()) && !c.Broker.Anonymous:
-		return fmt.Errorf("Listener on %s would serve other machines without credentials: listen on 127.0.0.1, or set Broker.Anonymous",
+		return fmt.Errorf("a Listener on %s would serve other machines without credentials: listen on 127.0.0.1, or set Broker.Anonymous",
 			c.Listener.Addr())
 	}
 	return c.Broker.Validate()

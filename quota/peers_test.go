@@ -44,14 +44,14 @@ func TestAGatewayWithoutRedisEnforcesItsShare(t *testing.T) {
 		g, c := oneOfTwo(t), clusterWith(messageRate(10, 20))
 		e := refused(t, g, c, push(20), start, wire.RateLimited, plans.LimitMessages)
 		admit(t, g, c, push(20), start.Add(e.RetryAfter))
-		refused(t, g, c, push(21), start.Add(time.Hour), wire.BatchExceedsBurst, plans.LimitMessages)
+		_ = refused(t, g, c, push(21), start.Add(time.Hour), wire.BatchExceedsBurst, plans.LimitMessages)
 	})
 	t.Run("of the poll slots", func(t *testing.T) {
 		g, c := oneOfTwo(t), clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(4)) })
 		poll := waitingPop(start.Add(time.Minute))
 		admit(t, g, c, poll, start)
 		admit(t, g, c, poll, start)
-		refused(t, g, c, poll, start, wire.RateLimited, plans.LimitParked)
+		_ = refused(t, g, c, poll, start, wire.RateLimited, plans.LimitParked)
 	})
 	t.Run("of the storage, until a measurement shows room", func(t *testing.T) {
 		g, c := oneOfTwo(t), clusterWith(func(l *plans.Limits) { l.MaxRetainedBytes = new(int64(600)) })
@@ -60,7 +60,7 @@ func TestAGatewayWithoutRedisEnforcesItsShare(t *testing.T) {
 		g.Measured(c, Usage{RetainedBytes: 300, ComputedAt: later})
 		admit(t, g, c, push(1), later)
 		g.Measured(c, Usage{RetainedBytes: 600, ComputedAt: later.Add(time.Second)})
-		refused(t, g, c, push(1), later.Add(time.Second), wire.StorageQuotaExceeded, plans.LimitStorage)
+		_ = refused(t, g, c, push(1), later.Add(time.Second), wire.StorageQuotaExceeded, plans.LimitStorage)
 	})
 }
 

@@ -109,11 +109,15 @@ var operationDocs = map[Op]operationDoc{
 	OpRetryMessage:      {"guides/dead-letters", "not_found", "Replays the newest dead letter of the message with this `partitionId` and `transactionId`."},
 	OpDeadLetterMessage: {"guides/incidents", "not_found conflict", "Unblocks a partition by making a group's next message a dead letter. Name it by `partitionId` and `transactionId`, and set `force` if a consumer holds it."},
 	OpPurgeDeadLetters:  {"guides/dead-letters", "", "Deletes the dead letters that match the filters, for up to 15 seconds. Repeat the request while `more` is true."},
-	OpReplayDeadLetter:  {"guides/dead-letters", "not_found", "Moves a dead letter to the end of its partition, for the group that gave it up. If the body names another `queue` and `partition`, every group there receives it."},
 	OpRedrive:           {"guides/dead-letters", "quota_exceeded", "Starts a bulk replay, which replays the matching dead letters on the server, oldest first. A cluster can run four at once."},
 	OpListRedrives:      {"guides/dead-letters", "", "Returns running and ended bulk replays, with their progress."},
 	OpRedriveStatus:     {"guides/dead-letters", "not_found", "Poll this until `state` is no longer `running`. If the bulk replay has failed, `errorMessage` says why."},
 	OpCancelRedrive:     {"guides/dead-letters", "not_found", "Stops a running bulk replay. The messages that it has already replayed stay in their queue."},
+	OpReplayDeadLetter: {
+		"guides/dead-letters", "not_found",
+		"Moves a dead letter to the end of its partition, for the group that gave it up. " +
+			"If the body names another `queue` and `partition`, every group there receives it.",
+	},
 
 	OpAddTrace:        {"guides/job-tracing#record-trace-events", "", "Attaches a note with any JSON data to a message. Give related events a common trace name, such as an order number, to read them together."},
 	OpTraceNames:      {"guides/job-tracing#record-trace-events", "", "Returns a page of the names that trace events were given."},

@@ -107,7 +107,11 @@ func TestParsePopQuery(t *testing.T) {
 	}{
 		"nothing":          {"", base},
 		"stray ampersands": {"&&wait=true&", with(func(q *PopQuery) { q.Wait = true })},
-		"everything":       {"batch=5&leases=7&partitions=3&autoAck=true&wait=false&timeout=1500&leaseSeconds=9&consumerGroup=a%26b+c&subscriptionMode=all&subscriptionFrom=now&conflation=true&autopilot=true&namespace=n%2F&task=t", PopQuery{5, true, 3, true, true, false, 1500 * time.Millisecond, true, 9, "a&b c", "all", "now", true, true, "n/", "t", 7}},
+		"everything": {
+			"batch=5&leases=7&partitions=3&autoAck=true&wait=false&timeout=1500&leaseSeconds=9&consumerGroup=a%26b+c" +
+				"&subscriptionMode=all&subscriptionFrom=now&conflation=true&autopilot=true&namespace=n%2F&task=t",
+			PopQuery{5, true, 3, true, true, false, 1500 * time.Millisecond, true, 9, "a&b c", "all", "now", true, true, "n/", "t", 7},
+		},
 		"less than one is one": {
 			"batch=0&partitions=-1",
 			with(func(q *PopQuery) { q.Batch, q.BatchGiven, q.Partitions, q.PartitionsGiven = 1, true, 0, true }),

@@ -34,13 +34,13 @@ func TestScanPush(t *testing.T) {
 		"payloads are kept as sent":            {`{"items":[{"payload": {"a" : 1.10, "a":2} ,"queue":"q"}]}`, []PushItem{{"q", "Default", nil, []byte(`{"a" : 1.10, "a":2}`), nil, ""}}},
 		"escapes in names and keys are read":   {`{"items":[{"\u0071ueue":"a\u0026b\/\ud83d\ude00","payload":"\n"}]}`, []PushItem{{"a&b/😀", "Default", nil, []byte(`"\n"`), nil, ""}}},
 		"unknown keys are skipped, even twice": {`{"x":[{}],"items":[{"queue":"q","payload":0,"traceId":{},"traceId":[]}],"x":-0.5e+3}`, []PushItem{{"q", "Default", nil, []byte("0"), nil, ""}}},
+		"names may repeat and change":          {`{"items":[{"queue":"q","payload":1,"partition":"p"},{"queue":"q","payload":2,"partition":"p"},{"queue":"r","payload":3}]}`, []PushItem{{"q", "p", nil, []byte("1"), nil, ""}, {"q", "p", nil, []byte("2"), nil, ""}, {"r", "Default", nil, []byte("3"), nil, ""}}},
+		"the longest names":                    {`{"items":[{"queue":"` + strings.Repeat("q", 512) + `","payload":1,"transactionId":"` + strings.Repeat("t", 65535) + `"}]}`, []PushItem{{strings.Repeat("q", 512), "Default", []byte(strings.Repeat("t", 65535)), []byte("1"), nil, ""}}},
+		"the deepest payload":                  {`{"items":[{"queue":"q","payload":` + strings.Repeat("[", 61) + strings.Repeat("]", 61) + `}]}`, []PushItem{{"q", "Default", nil, []byte(strings.Repeat("[", 61) + strings.Repeat("]", 61)), nil, ""}}},
 		"keys match in exact case": {
 			`{"items":[{"queue":"q","Queue":1,"payload":2,"PAYLOAD":2}]}`,
 			[]PushItem{{"q", "Default", nil, []byte("2"), nil, ""}},
 		},
-		"names may repeat and change": {`{"items":[{"queue":"q","payload":1,"partition":"p"},{"queue":"q","payload":2,"partition":"p"},{"queue":"r","payload":3}]}`, []PushItem{{"q", "p", nil, []byte("1"), nil, ""}, {"q", "p", nil, []byte("2"), nil, ""}, {"r", "Default", nil, []byte("3"), nil, ""}}},
-		"the longest names":           {`{"items":[{"queue":"` + strings.Repeat("q", 512) + `","payload":1,"transactionId":"` + strings.Repeat("t", 65535) + `"}]}`, []PushItem{{strings.Repeat("q", 512), "Default", []byte(strings.Repeat("t", 65535)), []byte("1"), nil, ""}}},
-		"the deepest payload":         {`{"items":[{"queue":"q","payload":` + strings.Repeat("[", 61) + strings.Repeat("]", 61) + `}]}`, []PushItem{{"q", "Default", nil, []byte(strings.Repeat("[", 61) + strings.Repeat("]", 61)), nil, ""}}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

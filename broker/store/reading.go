@@ -15,7 +15,8 @@ import (
 
 var (
 	sqlFetchRanges = statement(`SELECT entry, known, partition_id, log_start, last_offset, base_offset, end_offset, created_at, share, epoch,
-    CASE WHEN ($8::integer[])[entry] BETWEEN 1 AND epoch - 1 AND entry <> lag(entry, 1, 0) OVER () THEN queen.epoch_end($1, partition_id, $8[entry]) END,
+    CASE WHEN ($8::integer[])[entry] BETWEEN 1 AND epoch - 1 AND entry <> lag(entry, 1, 0) OVER ()
+         THEN queen.epoch_end($1, partition_id, $8[entry]) END,
     CASE WHEN base_offset IS NOT NULL AND entry <> lag(entry, 1, 0) OVER ()
          THEN queen.hidden_from_kafka(partition_id, ($4::bigint[])[entry], $4[entry] + $6::bigint) END
 FROM (SELECT *, (SELECT queen.current_epoch($1)) AS epoch FROM queen.fetch_ranges($1, $2, $3, $4, $5, $6, $7) OFFSET 0) r`)
