@@ -77,6 +77,7 @@ func TestReleasedBrokerObeysAHold(t *testing.T) {
 	old("GET", pop+"500", "").shows(t, 204)
 	old("POST", "/queues/q/jobs/retry-all", "").shows(t, 200, `"retried":2`)
 	old("GET", pop+"50000", "").shows(t, 200, `"deliveryAttempt":2`)
+	old("GET", pop+"50000", "").shows(t, 200, `"data":3`) // retries and new jobs take turns
 	today("GET", pop+"50000", "").shows(t, 200, `"failures":1,"lastAttempt":true`)
 	old("DELETE", "/queues/q/clear", "").shows(t, 200, `"deletedMessages":3`)
 }
