@@ -13,7 +13,7 @@ import (
 const longPipeline = 16
 
 // attemptAtRate sends batches when the rate admits them. If their client would time out before that, it sends them anyway and
-// charges them afterwards, because some producers resend failed requests out of order. Only the overdraft's limit leads to an error.
+// charges them afterwards, because some producers resend failed requests out of order. Beyond the overdraft, the rate refuses them.
 func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
 	if c.unacked { // nobody waits for a response
 		return c.attempt(batches, time.Until(deadline), false)
