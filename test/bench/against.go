@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 )
 
 // alternate follows each case of a group with the same case, named NAME-against, on a system of the program w.against.
@@ -28,6 +29,10 @@ func (w *world) alternate(ctx context.Context, g *group) (stop func() error, err
 	ours := g.cases
 	g.cases = nil
 	for i, c := range ours {
+		if strings.HasSuffix(c.name, "-token") { // these are compared with their own program's API key
+			g.cases = append(g.cases, c)
+			continue
+		}
 		name := c.name + "-against"
 		g.cases = append(g.cases, c, kase{name, "the same with the other program", theirs.cases[i].run})
 		if slices.Contains(g.once, c.name) {

@@ -27,6 +27,8 @@ type group struct {
 	requests    bool          // its rates are of requests, and no database takes part
 	about       func() string // a line for the report; nil: none
 
+	ownTable func(results map[string][]sample) string // replaces the tables of cases and figures; may be nil
+
 	results map[string][]sample // by name of the case; nil: the group did not run
 }
 
@@ -34,7 +36,7 @@ type group struct {
 var groupNames = []string{
 	"apps", "pipeline", "peers", "jobs", "push", "dedup", "gateway", "neighbour", "refuse", "consume", "kafka", "ephemeral",
 	"kv", "flow", "latency", "history", "scale", "tenants", "hosted", "idle-cell", "findings", "cell", "lanes", "timers", "sdks",
-	"control", "bulk", "preview", "move", "proxies", "idle", "partitions", "overload", "buffers", "soak", "pipeline-soak",
+	"control", "bulk", "preview", "move", "paths", "proxies", "idle", "partitions", "overload", "buffers", "soak", "pipeline-soak",
 }
 
 // groups lists the topics in the order in which they run. Those that fill the database come last.
@@ -43,7 +45,7 @@ func (w *world) groups() []group {
 		w.apps(), w.pipelines(), w.peers(), w.jobs(), w.pushes(), w.deduplication(), w.gateways(), w.neighbours(), w.refusals(),
 		w.consumption(), w.kafka(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.manyTenants(),
 		w.hosted(), w.idleCell(), w.watching(), w.cells(), w.lanes(), w.timers(), w.sdks(), w.control(), w.bulk(), w.preview(),
-		w.moves(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak(), w.pipelineSoak(),
+		w.moves(), w.paths(), w.proxies(), w.idleness(), w.partitions(), w.overload(), w.snapshots(), w.soak(), w.pipelineSoak(),
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/signal"
@@ -75,6 +76,7 @@ type settings struct {
 	against  string
 	source   string
 	rate     uint
+	seed     uint64
 }
 
 func app(args []string) int {
@@ -94,6 +96,7 @@ func app(args []string) int {
 		"a second queengate program, with which each case of the groups apps, pipeline, peers, jobs, tenants, overload and hosted alternates")
 	fs.StringVar(&s.source, "against-source", "", "checkout of that program, whose SDKs it gets in the groups apps and pipeline")
 	fs.UintVar(&s.rate, "rate", 0, "messages a second that the group soak offers (default: 70 % of the peak), or events for pipeline-soak")
+	fs.Uint64Var(&s.seed, "seed", rand.Uint64N(1_000_000), "seed of the sizes in the group paths; random by default")
 	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
 	if err := fs.Parse(args); err != nil {
 		return 2
@@ -138,7 +141,8 @@ func run(ctx context.Context, s settings) error {
 		}
 	}
 	var flags []string // only if needed, so that the other groups can measure a binary without the listener
-	if s.groups == "" && s.only == "" || strings.Contains(s.groups+s.only, "kafka") || strings.Contains(s.groups+s.only, "neighbour") || strings.Contains(s.only, "flood") {
+	named := func(word string) bool { return strings.Contains(s.groups+","+s.only, word) }
+	if s.groups == "" && s.only == "" || slices.ContainsFunc([]string{"kafka", "neighbour", "flood", "paths"}, named) {
 		flags = []string{"--kafka", "127.0.0.1:0"}
 	}
 	up, err := launch.Up(ctx, bin, filepath.Join(dir, "data"), nil, flags...)
@@ -153,6 +157,7 @@ func run(ctx context.Context, s settings) error {
 	defer w.close()
 	w.plotTo, w.against, w.soakRate = s.plot, s.against, float64(s.rate)
 	w.againstSource = s.source
+	w.seed = s.seed
 	if s.separate {
 		err := w.useSeparateGateway(ctx)
 		if w.separate != nil {

@@ -29,8 +29,12 @@ func report(groups []group, s settings) string {
 			if g.about != nil {
 				fmt.Fprintf(&b, "\n%s\n", g.about())
 			}
-			g.appendCases(&b)
-			g.appendFigures(&b)
+			if g.ownTable != nil {
+				b.WriteString(g.ownTable(g.results))
+			} else {
+				g.appendCases(&b)
+				g.appendFigures(&b)
+			}
 			g.appendCalm(&b)
 			g.appendRatios(&b)
 			g.appendBounds(&b)

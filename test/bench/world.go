@@ -47,6 +47,7 @@ type world struct {
 	against   string     // queengate program to compare with; "": none
 	sdkSource string     // checkout whose SDKs the applications use; "": this one
 	soakRate  float64    // messages per second; 0: a share of the peak
+	seed      uint64     // of the sizes in the group paths
 
 	againstSource string // the sdkSource of the system that runs against
 
