@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from datetime import datetime
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
+from ._caller import KeyOnCaller, OnCaller
 from ._codec import JSON, Codec
 from ._consumer import STOP_TIMEOUT
 from ._delivery import BaseMessage, Start
@@ -28,7 +29,7 @@ from ._push import AsyncBatcher, DedupUntil, EncodedItem, Headers, Item, encode_
 from ._queue import AsyncQueengate, AsyncQueue, Backoff, DeadLetter, Timer
 from ._run import Cancellation, Run
 from ._schedules import AsyncSchedules, Schedule
-from ._threads import HandlerThreads, OffLoop
+from ._threads import HandlerThreads
 from ._tracing import Span
 from ._transaction import TransactionBuilder
 from ._transport import Transport
@@ -45,9 +46,10 @@ _STOP_CHECK_SECONDS = 0.05
 class _Runtime:
     """What a client shares with its handles. It closes when the last of them is collected, or at exit."""
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, key_function: Callable[[], str] | None) -> None:
         self.transport = transport
-        self.loop = LoopThread(transport.log)
+        self.key_function = key_function
+        self.loop = LoopThread(transport.log, callers_take_jobs=key_function is not None)
         self.close = weakref.finalize(self, self.loop.close, transport.close)
 
 
@@ -198,8 +200,11 @@ class Queue(_Handle, Generic[T]):
     def push(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
              headers: Headers | None = None, delay: Duration | None = None, at: datetime | None = None,
              dedup_until: DedupUntil | None = None, replace: bool = False) -> PushResult:
-        return self._run(self._async.push, data, partition=partition, transaction_id=transaction_id, headers=headers,
-                         delay=delay, at=at, dedup_until=dedup_until, replace=replace)
+        def push() -> Awaitable[PushResult]:
+            return self._async.push(data, partition=partition, transaction_id=transaction_id, headers=headers, delay=delay,
+                                    at=at, dedup_until=dedup_until, replace=replace)
+
+        return self._runtime.loop.run(push, self._runtime.key_function)
 
     @_documented_by(AsyncQueue.push_many)
     def push_many(self, items: Iterable[Item[T]]) -> list[PushResult]:
@@ -374,8 +379,9 @@ class Queengate:
     """The blocking client. Threads may share it. Close it when you are done.
 
     `key` is an API key or token, or a function that returns one. That is called for every push and request, so it should
-    cache. After a 401, `on_token_refused` gets the token, so that the cache can drop it, and the request is repeated once
-    if `key` then returns another. `cluster` is the slug or id that a token needs on a host that several clusters share.
+    cache. It runs on the caller's thread, so its own requests need a timeout. After a 401, `on_token_refused` gets the token,
+    so that the cache can drop it, and the request is repeated once if `key` then returns another.
+    `cluster` is the slug or id that a token needs on a host that several clusters share.
     `timeout` limits one attempt, and `retry_for` how long a call retries server and network failures. Durations are
     seconds or timedeltas.
     During a database outage, pushes to unordered queues are buffered, and the others are retried. With `spool=True`, all
@@ -389,12 +395,12 @@ class Queengate:
                  tracing: bool = True, cluster: str | None = None,
                  on_token_refused: Callable[[str], object] | None = None) -> None:
         threads = HandlerThreads()
-        source = OffLoop(key, threads) if callable(key) else key
-        on_refused = OffLoop(on_token_refused, threads) if on_token_refused else None
+        source = KeyOnCaller(key, threads).token if callable(key) else key
+        on_refused = OnCaller(on_token_refused, threads) if on_token_refused else None
         self._async = AsyncQueengate(url, source, timeout=timeout, retry_for=retry_for, spool=spool, codec=codec,
                                      logger=logger, ssl_context=ssl_context, tracing=tracing, cluster=cluster,
                                      on_token_refused=on_refused)
-        self._runtime = _Runtime(self._async._transport)
+        self._runtime = _Runtime(self._async._transport, key if callable(key) else None)
 
     @overload
     def queue(self, name: str) -> Queue[Any]: ...

@@ -9,10 +9,12 @@ import math
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Generator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from types import BuiltinFunctionType
-from typing import Any, Protocol
+from typing import Any, Generic, Protocol, TypeVar
+
+T = TypeVar("T")
 
 # A partial hides the function from tools that search all modules for it.
 if sys.platform == "win32":
@@ -97,6 +99,41 @@ async def _time_limit_by_thread(seconds: float) -> AsyncIterator[None]:
             yield
         finally:
             timer.cancel()
+
+
+async def limit_if_suspended(work: Awaitable[T], seconds: float) -> T:
+    """Awaits within a time limit. Work that finishes without waiting, such as reading a cache, saves the cost of the timer."""
+    steps = work.__await__()
+    try:
+        awaited = next(steps)
+    except StopIteration as finished:
+        result: T = finished.value
+        return result
+    async with time_limit(seconds):
+        return await _Suspended(steps, awaited)
+
+
+class _Suspended(Generic[T]):
+    """The rest of a coroutine whose last step yielded `awaited`."""
+
+    def __init__(self, steps: Generator[Any, Any, T], awaited: object) -> None:
+        self._steps = steps
+        self._awaited = awaited
+
+    def __await__(self) -> Generator[Any, Any, T]:
+        step: Callable[[], object]
+        while True:
+            try:
+                yield self._awaited
+            except BaseException as error:
+                step = functools.partial(self._steps.throw, error)
+            else:
+                step = self._steps.__next__
+            try:
+                self._awaited = step()
+            except StopIteration as finished:
+                result: T = finished.value
+                return result
 
 
 async def sleep(seconds: float) -> None:

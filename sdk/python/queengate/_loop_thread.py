@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Generic, TypeVar
 
 from . import _gevent, _uwsgi
+from ._caller import Caller, current_caller
 from ._clock import use_real_time
 from ._errors import InvalidRequestError, invalid
 from ._fork import detect_fork, inherited, reset_after_fork
@@ -21,17 +22,19 @@ R = TypeVar("R")
 class _Call(Generic[R]):
     """Work on the loop that one thread waits for. It costs much less than `run_coroutine_threadsafe`."""
 
-    def __init__(self, work: Callable[[], Awaitable[R]]) -> None:
+    def __init__(self, work: Callable[[], Awaitable[R]], caller: Caller, takes_jobs: bool) -> None:
         self._work = work
+        self._caller = caller
         self._context = contextvars.copy_context()
-        self.running = threading.Lock()
-        self.running.acquire()
+        if takes_jobs:
+            self._context.run(current_caller.set, caller)
 
     def start(self) -> None:
         self._task = asyncio.create_task(self._run(), context=self._context)
-        self._task.add_done_callback(lambda _: self.running.release())
+        self._task.add_done_callback(self._caller.dismiss)
 
     def cancel(self) -> None:
+        self._caller.dismiss()
         if hasattr(self, "_task"):  # an interrupt may come before the start
             self._task.cancel()
 
@@ -50,8 +53,9 @@ class _Call(Generic[R]):
 class LoopThread:
     """An event loop that starts on first use. Lease renewals run here, so a blocked handler cannot stop them."""
 
-    def __init__(self, log: logging.Logger) -> None:
+    def __init__(self, log: logging.Logger, callers_take_jobs: bool = False) -> None:
         self._log = log
+        self._callers_take_jobs = callers_take_jobs  # from `OnCaller`
         # Nothing may block under this lock: if it is older than gevent's patches, it would stop all greenlets.
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -119,15 +123,17 @@ class LoopThread:
             raise invalid("the client is closed")
         return self._loop
 
-    def run(self, work: Callable[[], Awaitable[R]]) -> R:
+    def run(self, work: Callable[[], Awaitable[R]], key_function: Callable[[], str] | None = None) -> R:
+        """Blocks until the work is done. If `key_function` is given, it is called first, and the work gets its result."""
         if not (borrowed := self._borrow_loop()):
             self.start()
-        call = _Call(work)
+        caller = Caller(None if borrowed else key_function)
+        call = _Call(work, caller, self._callers_take_jobs and not borrowed)
         try:
             self._post(call.start)
             if borrowed:
                 borrowed.run_until_complete(call.wait())
-            call.running.acquire()
+            caller.wait()
         except BaseException:  # an interrupt such as Ctrl-C
             with suppress(InvalidRequestError):  # a client that has closed meanwhile has cancelled the call
                 self._post(call.cancel)

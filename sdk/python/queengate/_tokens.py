@@ -13,7 +13,7 @@ from contextvars import Context, ContextVar, Token, copy_context
 from dataclasses import dataclass, field
 from typing import Any
 
-from ._clock import now, sleep, time_limit
+from ._clock import limit_if_suspended, now, sleep, time_limit
 from ._errors import QueengateError, UnavailableError
 from ._threads import OffLoop
 
@@ -74,7 +74,7 @@ class TokenSource:
         self._probed_at = -math.inf  # when one was last sent again for all that wait
 
     def can_identify_caller(self) -> bool:
-        """False if the function runs on another thread and the caller has no context variables.
+        """False if the function runs on a pooled thread, as Celery's does, and the caller has no context variables.
 
         Such callers look alike to it, so one call per request serves them all, and saves a switch of threads for each.
         """
@@ -85,8 +85,7 @@ class TokenSource:
         try:
             token: Any = self._get()
             if not isinstance(token, str) and inspect.isawaitable(token):
-                async with time_limit(self._timeout):
-                    token = await token
+                token = await limit_if_suspended(token, self._timeout)
         except Exception as error:
             return HeldToken(self, failure=error)
         return HeldToken(self, token)

@@ -3,11 +3,12 @@
 import asyncio
 import contextvars
 import itertools
+import threading
 import unittest
 
 from aiohttp import test_utils, web
 
-from queengate import AsyncQueengate, AuthenticationError, Queengate
+from queengate import AsyncQueengate, AuthenticationError, Item, Queengate, UnavailableError
 
 UNIQUE = {"transaction_id": "a", "dedup_until": "started"}
 
@@ -103,6 +104,57 @@ class TokenTest(unittest.IsolatedAsyncioTestCase):
         await asyncio.to_thread(qg.close)
         self.assertEqual({(token, payload) for token, payloads in self.requests for payload in payloads},
                          {("service", "service"), ("ann", "ann")})
+
+    async def test_blocking_callers_keep_their_thread_local_identity_across_a_renewal(self):
+        local, state = threading.local(), {"expired": True}
+        qg = Queengate(self.url, lambda: "expired" if state["expired"] else getattr(local, "user", "service"),
+                       on_token_refused=lambda _: state.update(expired=False))
+
+        def push(name):
+            local.user = name
+            for _ in range(5):
+                qg.queue("q").push(name)
+                qg.queue("q").push(name, **UNIQUE)
+                qg.queue("q").push_many([Item(name)])
+
+        await asyncio.gather(*(asyncio.to_thread(push, name) for name in ["ann", "bob"] * 3))
+        await asyncio.to_thread(qg.close)
+        sent = [(token, payload) for token, payloads in self.requests if token != "expired" for payload in payloads]
+        self.assertEqual(sorted(sent), [("ann", "ann")] * 45 + [("bob", "bob")] * 45)
+
+    async def test_blocking_push_retries_a_key_function_that_failed(self):
+        results = iter([OSError("the provider is down"), StopIteration(), "token"])
+
+        def key():
+            if isinstance(result := next(results), Exception):
+                raise result
+            return result
+
+        qg = Queengate(self.url, key)
+        await asyncio.to_thread(qg.queue("q").push, 1)
+        await asyncio.to_thread(qg.close)
+        self.assertEqual(self.requests, [("token", [1])])
+
+    async def test_key_function_that_waits_can_fail_and_be_cancelled(self):
+        waiting, cancelled = asyncio.Event(), asyncio.Event()
+
+        async def key():
+            await asyncio.sleep(0)
+            if not waiting.is_set():
+                waiting.set()
+                try:
+                    await asyncio.Future()
+                finally:
+                    cancelled.set()
+            raise OSError("the provider is down")
+
+        qg = await self.enterAsyncContext(AsyncQueengate(self.url, key, retry_for=0))
+        push = asyncio.create_task(qg.queue("q").push(1))
+        await waiting.wait()
+        push.cancel()
+        await cancelled.wait()
+        with self.assertRaisesRegex(UnavailableError, "the provider is down"):
+            await qg.queue("q").push(2)
 
     async def test_no_message_is_sent_with_another_callers_token(self):
         for blocking, (options, first) in itertools.product((False, True), (({}, ""), ({}, "expired"), (UNIQUE, ""))):
