@@ -106,6 +106,7 @@ func (w *world) apps() group {
 			}
 		}
 	}
+	w.addAsyncioCases(&g)
 	w.addCeleryCases(&g)
 	return g
 }

@@ -24,6 +24,18 @@ func addTokenCase(g *group, withKey string, c appCase) {
 	g.ratios = append(g.ratios, ratio{name + " / key", name, withKey, 0.9, 0})
 }
 
+// addAsyncioCases measures Python's async client with a key and with a token function. It has no peer.
+func (w *world) addAsyncioCases(g *group) {
+	lang := appLanguage{name: "asyncio", command: []string{"scripts/python.sh", appsFolder + "/async_app.py"}, rate: 12_000}
+	for _, load := range appLoads {
+		if slices.Contains(tokenLoads, load.name) {
+			name, c := load.name+"-"+lang.name, appCase{w, lang, load, "queengate"}
+			g.cases = append(g.cases, kase{name, load.what, c.run})
+			addTokenCase(g, name, c)
+		}
+	}
+}
+
 // companyToken gives the demo tenant an issuer, and returns a token of it once the gateway accepts that.
 func (w *world) companyToken(ctx context.Context) (string, error) {
 	c := w.up.Credentials
