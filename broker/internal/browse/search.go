@@ -334,13 +334,13 @@ func (s *search) compare(m *wire.SearchMatch, open func() ([]byte, error)) bool 
 		payload, err := open()
 		switch {
 		case m.Matched != "":
-			m.Excerpt = excerptAt(appendUnescaped(nil, payload[:min(len(payload), 8*excerptBytes)]), 0)
+			m.Excerpt = excerptOfStart(payload)
 		case err != nil:
 			s.Unreadable++
 			return false
 		default:
 			var found bool
-			if m.Excerpt, found = s.text.find(payload); !found {
+			if m.Excerpt, found = s.text.findInMessage(payload); !found {
 				return false
 			}
 			m.Matched = inPayload

@@ -8,6 +8,8 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // Bytes of a payload that an excerpt shows, and how many of them come before the match.
@@ -42,6 +44,28 @@ func newTextMatcher(text string) *textMatcher {
 		}
 	}
 	return m
+}
+
+// findInMessage searches a stored message with its headers. The excerpt shows only the payload: its start, if only the headers match.
+func (m *textMatcher) findInMessage(content []byte) (excerpt string, found bool) {
+	if excerpt, found = m.find(content); !found {
+		return "", false
+	}
+	payload, _ := wire.SplitContent(content)
+	if len(payload) == len(content) {
+		return excerpt, true
+	}
+	if excerpt, found = m.find(payload); !found {
+		excerpt = excerptOfStart(content)
+	}
+	return excerpt, true
+}
+
+// excerptOfStart returns the start of a stored message's payload.
+func excerptOfStart(content []byte) string {
+	payload, _ := wire.SplitContent(content)
+	start := payload[:min(len(payload), 8*excerptBytes)] // an escape has up to six bytes
+	return excerptAt(appendUnescaped(nil, start), 0)
 }
 
 // find returns the part of the payload around the first match.

@@ -132,10 +132,12 @@ type View struct {
 	size      int    // of the payload that preview begins
 }
 
-// Shorten replaces the payload by its first n bytes as text. With n = 0 it does nothing.
+// Shorten replaces the payload by its first n bytes as text, and drops its headers. With n = 0 it does nothing.
 func (s *View) Shorten(n int) {
 	if n > 0 && s.Payload != nil {
-		s.preview, s.size, s.Payload = bytes.ToValidUTF8(s.Payload[:min(n, len(s.Payload))], nil), len(s.Payload), nil
+		bare, _ := wire.SplitContent(s.Payload)
+		s.preview = bytes.ToValidUTF8(bare[:min(n, len(bare))], nil)
+		s.size, s.Payload = len(bare), nil
 	}
 }
 
