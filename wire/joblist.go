@@ -15,7 +15,7 @@ const (
 	JobStateDead      = "dead"     // a dead letter
 	JobStateReplayed  = "replayed" // its dead letter was replayed as a new message
 	JobStateCancelled = "cancelled"
-	JobStateCompleted = "completed"
+	JobStateCompleted = "completed" // the group has passed it: acknowledged, skipped or dropped, or its dead letter was deleted
 )
 
 // JobState is how far a consumer group has come with a message.

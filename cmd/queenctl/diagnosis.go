@@ -24,6 +24,27 @@ func (a *app) messagesCommand() *cobra.Command {
 	)
 }
 
+// finished is shown for the API's "completed", which does not say that a job has succeeded.
+const (
+	finished     = "finished"
+	finishedNote = "A finished job need not have succeeded: it was acknowledged, skipped or dropped, or its dead letter was deleted."
+)
+
+func shownState(state string) string {
+	if state == wire.JobStateCompleted {
+		return finished
+	}
+	return state
+}
+
+// shownStatus also separates the cancelled and replayed jobs that have the status "completed".
+func shownStatus(m *wire.SearchMatch) string {
+	if m.Status == wire.JobStateCompleted && (m.State == wire.JobStateCancelled || m.State == wire.JobStateReplayed) {
+		return m.State
+	}
+	return shownState(m.Status)
+}
+
 func (a *app) searchCommand() *cobra.Command {
 	var search client.Search
 	var cursor string
@@ -46,8 +67,11 @@ func (a *app) searchCommand() *cobra.Command {
 				}
 				a.noteJobState(subject, &m.JobState)
 			}
+			if slices.ContainsFunc(matches, func(m wire.SearchMatch) bool { return m.State == wire.JobStateCompleted }) {
+				a.notef(finishedNote)
+			}
 			return errors.Join(err, printList(a, matches, "QUEUE PARTITION OFFSET TRANSACTION STATUS PUSHED PAYLOAD", func(m wire.SearchMatch) row {
-				return row{m.Queue, m.Partition, m.Offset, m.TransactionID, m.Status, m.CreatedAt, m.Excerpt}
+				return row{m.Queue, m.Partition, m.Offset, m.TransactionID, shownStatus(&m), m.CreatedAt, m.Excerpt}
 			}))
 		}, oneOf(), a.queueNames())
 	f := cmd.Flags()
@@ -117,8 +141,8 @@ func (a *app) getMessage(ctx context.Context, c *client.Client, args []string) e
 	rows := []row{
 		{"Message", m.ID},
 		{"Transaction", m.TransactionID},
-		{"Status", m.Status},
-		{"State", m.State},
+		{"Status", shownState(m.Status)},
+		{"State", shownState(m.State)},
 		{"Pushed", m.CreatedAt},
 		{"Payload", m.Data},
 		{},
@@ -129,6 +153,9 @@ func (a *app) getMessage(ctx context.Context, c *client.Client, args []string) e
 			g.LastError = &g.DeadLetter.Error
 		}
 		rows = append(rows, row{g.Group, g.Consumed, g.Deliveries, g.LeaseExpiresAt, g.RetryAt, g.LastError})
+	}
+	if m.State == wire.JobStateCompleted {
+		a.notef(finishedNote)
 	}
 	a.noteJobState(fmt.Sprintf("%q", m.TransactionID), &m.JobState)
 	return a.print(m, rows...)

@@ -37,6 +37,17 @@ func TestAJobThatTheDefaultGroupHasNotReceivedShowsAsWaiting(t *testing.T) {
 	}
 	c.consume("q", "", 1, client.Completed, "")
 	c.consume("q", "audit", 3, client.Completed, "")
-	c.prints("Status completed State waiting", "messages", "get", "q", "Default", "2")
+	c.prints("Status finished State waiting", "messages", "get", "q", "Default", "2")
 	c.eventually(`"third" is still waiting in the default group`, "messages", "search", "third")
+}
+
+func TestAJobWhoseDeadLetterWasDeletedIsNotShownAsCompleted(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.ok("push", "q", "1", "--id", "failed")
+	c.ok("messages", "dead-letter", "q", "Default", "0")
+	c.ok("dlq", "purge", "q", "--yes")
+	c.eventually("Status finished State finished", "messages", "get", "q", "Default", "0")
+	c.eventually("0 failed finished", "messages", "search", "failed")
+	c.eventually("need not have succeeded", "messages", "search", "failed")
 }

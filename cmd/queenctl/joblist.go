@@ -88,7 +88,8 @@ func (a *app) noteJobState(subject string, s *wire.JobState) {
 	switch {
 	case s.Replay != nil && s.Replay.Copy != nil:
 		c := s.Replay.Copy
-		a.notef("%s was replayed. Its copy is %s: queue %q, partition %q, offset %d.", subject, c.State, c.Queue, c.Partition, c.Offset)
+		state := shownState(c.State)
+		a.notef("%s was replayed. Its copy is %s: queue %q, partition %q, offset %d.", subject, state, c.Queue, c.Partition, c.Offset)
 	case s.Replay != nil:
 		a.notef("%s was replayed. Its copy was deleted or is in another queue.", subject)
 	case s.State == wire.JobStateDelayed:

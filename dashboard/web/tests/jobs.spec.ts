@@ -52,7 +52,7 @@ test('the message filter selects the state that the list shows', async ({ ui, te
   await ui.fill({ State: ['waiting'] });
   await expect(ui.row('mail/')).toHaveText([/^mail\/2.*Waiting/, /^mail\/1.*Waiting/]);
   await ui.fill({ State: ['completed'] });
-  await expect(ui.row('mail/')).toHaveText([/^mail\/0.*Completed/]);
+  await expect(ui.row('mail/')).toHaveText([/^mail\/0.*Finished/]);
   await expect(ui.row('mail/0')).toContainText(shownTask(0));
 });
 
@@ -302,7 +302,7 @@ async function openSharedJob(ui: Dashboard, tenant: Tenant) {
 
 test("a job's page has each group's state, error and dead letter", async ({ ui, tenant }) => {
   await openSharedJob(ui, tenant);
-  await expect(ui.row(/./)).toHaveText([/^billingDead.*card declined/, /^ledgerCompleted/, /^mailerDead.*smtp down/]);
+  await expect(ui.row(/./)).toHaveText([/^billingDead.*card declined/, /^ledgerFinished/, /^mailerDead.*smtp down/]);
   expect(await ui.main.locator('.notice', { hasText: 'for mailer' }).innerText()).toContain(stack);
   await ui.expectUsableEverywhere();
   await ui.act('Replay', ui.row('billing'));
@@ -340,7 +340,7 @@ test('a search keeps a chosen state, and otherwise covers all', async ({ ui, ten
   await runJobs(tenant, 60, 'dlq', 'completed');
   await ui.open('queues/detail', { queue: 'mail' });
   await ui.fill({ Search: 'mail/1' });
-  await expect(ui.row('mail/')).toHaveText([/^mail\/1.*Completed/]);
+  await expect(ui.row('mail/')).toHaveText([/^mail\/1.*Finished/]);
   await ui.fill({ Search: '' });
   await expect(ui.field('State')).toHaveValue('open');
   await ui.fill({ State: ['dead'], Search: 'ann' });

@@ -18,7 +18,7 @@ export const Badges = ({ of }: { of: string[] }) => (
 );
 
 const statuses: [Tone, string[]][] = [
-  ['good', ['active', 'completed', 'delivered', 'done', 'ready', 'stable', 'connected']],
+  ['good', ['active', 'delivered', 'done', 'ready', 'stable', 'connected']],
   ['info', ['processing', 'running', 'replayed', 'shadow']],
   ['warn', ['behind', 'retrying', 'grace', 'draining', 'push_blocked', 'export_only', 'degraded', 'paused', 'ejected']],
   ['bad', ['stopped', 'blocked', 'failing']],

@@ -19,8 +19,20 @@ export const jobsHref = (queue: string, group?: string, state?: string) =>
 export const messageHref = (m: { partitionId: string; offset: number }) =>
   href('messages/detail', { partition: m.partitionId, offset: String(m.offset) });
 
+/** The API's "completed" does not say that a job has succeeded, so it is shown as "finished", without a colour. */
+export const shownState = (state: string) => (state === 'completed' ? 'finished' : state);
+
+export const finishedHint =
+  'It was acknowledged, skipped or dropped, or its dead letter was deleted. Which of these happened is not recorded.';
+
+export const JobState = ({ of }: { of: string }) => (
+  <span title={of === 'completed' ? finishedHint : undefined}>
+    <Status of={shownState(of)} />
+  </span>
+);
+
 export const CopyLink = ({ of: { replay } }: { of: Job }) =>
-  replay?.copy ? <a href={messageHref(replay.copy)}>Its copy is {replay.copy.state}</a> : null;
+  replay?.copy ? <a href={messageHref(replay.copy)}>Its copy is {shownState(replay.copy.state)}</a> : null;
 
 function stateOf(g: Group) {
   if (g.stopped) return 'stopped';

@@ -8,9 +8,9 @@ import { count, plural } from '../../lib/format';
 import { Notice } from '../../ui/feedback';
 import { Card } from '../../ui/layout';
 import { actions, Table } from '../../ui/table';
-import { Status, Time } from '../../ui/values';
+import { Time } from '../../ui/values';
 import { DeleteButton, ReplayButton } from './dead-letters';
-import { GroupLink, LastError, NextAttempt } from './delivery';
+import { GroupLink, JobState, LastError, NextAttempt } from './delivery';
 import { CancelJobs, DeadLetterMessage, RetryNow } from './job-actions';
 
 const isUnfinished = ({ state }: GroupJob) => unfinishedStates.includes(state);
@@ -49,7 +49,7 @@ export function JobGroups({ of: message }: { of: Message }) {
         empty={<Notice>No group has polled this partition yet.</Notice>}
         columns={[
           { title: 'Group', cell: (g) => <GroupLink group={g.name} queue={message.queue} /> },
-          { title: 'State', cell: (g) => <Status of={g.state} /> },
+          { title: 'State', cell: (g) => <JobState of={g.state} /> },
           { title: 'Attempts', kind: 'numeric', cell: (g) => isUnfinished(g) && count(g.deliveries) },
           { title: 'Last error', kind: 'wrap', cell: (g) => <GroupError of={g} /> },
           { title: 'Next attempt', cell: (g) => isUnfinished(g) && <NextAttempt of={g} /> },

@@ -9,9 +9,9 @@ import { count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { here } from '../../lib/router';
 import { actions, Table } from '../../ui/table';
-import { Status, Time } from '../../ui/values';
+import { Time } from '../../ui/values';
 import { DeleteButton, ReplayButton } from './dead-letters';
-import { CopyLink, messageHref } from './delivery';
+import { CopyLink, JobState, messageHref } from './delivery';
 import { CancelJobs, RetryNow } from './job-actions';
 import { Preview } from './payload';
 
@@ -121,7 +121,7 @@ function Name({ of: j, withQueue, withGroup }: { of: Job; withQueue: boolean; wi
 
 const State = ({ of: j }: { of: Job }) => (
   <>
-    <Status of={j.state} />{' '}
+    <JobState of={j.state} />{' '}
     {!!j.attempts && <span class="muted">{plural(j.attempts, j.failedAt ? 'failure' : 'attempt')}</span>}
     <small>{timing(j)}</small>
   </>

@@ -7,8 +7,8 @@ import { showName } from '../../lib/names';
 import { href, useParams, visit } from '../../lib/router';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Card, FactsCard, Page } from '../../ui/layout';
-import { Status, Time } from '../../ui/values';
-import { CopyLink } from './delivery';
+import { Time } from '../../ui/values';
+import { CopyLink, finishedHint, JobState } from './delivery';
 import { DeadLetterMessage } from './job-actions';
 import { DeadLetterErrors, JobGroups } from './job-groups';
 import { QueueLink } from './list';
@@ -64,7 +64,11 @@ export function JobDetail() {
               )}
               <FactsCard
                 of={{
-                  State: <Status of={m.state} />,
+                  State: (
+                    <>
+                      <JobState of={m.state} /> {m.state === 'completed' && <span class="muted">{finishedHint}</span>}
+                    </>
+                  ),
                   Queue: <QueueLink queue={m.queue} />,
                   Partition: showName(m.partition),
                   Offset: m.offset,

@@ -30,7 +30,8 @@ const notes = {
 };
 
 const storedStates = ['waiting', 'running', 'retrying', 'dead', 'completed', 'cancelled', 'replayed', 'all'];
-const stateLabel = (state: string) => ({ open: 'Unfinished or dead', all: 'All stored' })[state] ?? sentence(state);
+const stateLabel = (state: string) =>
+  ({ open: 'Unfinished or dead', all: 'All stored', completed: 'Finished' })[state] ?? sentence(state);
 
 const searchFields = {
   '': 'Everything',
