@@ -7,14 +7,16 @@ type RetentionPreview struct {
 	Partial    bool  `json:"partial"`    // the counts are lower bounds, because too many partitions have old messages
 }
 
-// QueueStorage says why a queue's messages are still stored. Bytes other than RetainedBytes are estimated from the average
-// size of each partition's messages.
+// QueueStorage says why a queue's messages are still stored. CompletedBytes and HeldBy are estimated from the average
+// size of each partition's messages. The bytes of dead letters and timers are not part of RetainedBytes.
 type QueueStorage struct {
 	RetainedBytes             int64          `json:"retainedBytes"`
-	CompletedBytes            int64          `json:"completedBytes"`            // that no group holds any more
+	CompletedBytes            int64          `json:"completedBytes"` // that no group holds any more
+	DeadLetterBytes           int64          `json:"deadLetterBytes"`
+	TimerBytes                int64          `json:"timerBytes"`                // including delayed jobs
 	CompletedRetentionSeconds int            `json:"completedRetentionSeconds"` // 0 unless it is in force
 	HeldBy                    []GroupStorage `json:"heldBy"`                    // the largest first
-	Partial                   bool           `json:"partial"`                   // the estimates cover only the largest partitions
+	Partial                   bool           `json:"partial"`                   // some partitions, dead letters or timers were left out
 }
 
 // GroupStorage is what a group keeps from completed retention: in each partition, its oldest unfinished message and all

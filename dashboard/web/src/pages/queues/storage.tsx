@@ -26,6 +26,8 @@ interface Holder {
 interface Storage {
   retainedBytes: number;
   completedBytes: number;
+  deadLetterBytes: number;
+  timerBytes: number;
   completedRetentionSeconds: number;
   heldBy: Holder[];
   partial: boolean;
@@ -86,7 +88,7 @@ function summarize(storage: Storage) {
     completedRetentionSeconds
       ? `Completed messages are kept for ${duration(completedRetentionSeconds)}.`
       : 'Completed retention is off.',
-    partial ? 'The estimates cover only the largest partitions.' : '',
+    partial ? 'The queue is so large that these figures cover only a part of it.' : '',
   ].join(' ');
 }
 
@@ -132,21 +134,63 @@ export function QueueStorage({ queue, title = 'Storage', filling }: Props) {
           numeric('Estimated size', (h) => h.bytes, bytes),
         ]}
       />
+      {storage && <OtherHolders queue={queue} storage={storage} />}
     </Card>
   );
 }
 
+function OtherHolders({ queue, storage: { deadLetterBytes, timerBytes } }: { queue: string; storage: Storage }) {
+  if (!deadLetterBytes && !timerBytes) return null;
+  return (
+    <footer>
+      {deadLetterBytes > 0 && (
+        <p>
+          <a href={href('dead-letters', { queue })}>Dead letters</a> hold another {bytes(deadLetterBytes)} until you
+          replay or delete them.
+        </p>
+      )}
+      {timerBytes > 0 && (
+        <p>
+          <a href={href('queues/detail', { queue, tab: 'jobs', state: 'delayed' })}>Timers and delayed jobs</a> hold
+          another {bytes(timerBytes)} until they are due or you cancel them.
+        </p>
+      )}
+    </footer>
+  );
+}
+
+function largestBy<T>(all: T[], amount: (item: T) => number) {
+  return all
+    .filter((item) => amount(item) > 0)
+    .sort((a, b) => amount(b) - amount(a))
+    .slice(0, largestQueues);
+}
+
+/** The list of queues has the size of messages, but only counts dead letters and timers, so the candidates are measured. */
+async function fetchLargest(url: string, signal: AbortSignal) {
+  const { queues } = await api.get<{ queues: QueueSummary[] }>(url, signal);
+  const candidates = new Set([
+    ...largestBy(queues, (q) => q.retainedBytes),
+    ...largestBy(queues, (q) => q.messages.deadLetter),
+    ...largestBy(queues, (q) => q.messages.delayed ?? 0),
+  ]);
+  const sized = await Promise.all(
+    [...candidates].map(async ({ name }) => {
+      const s = await api.get<Storage>(path`/api/v1/resources/queues/${name}/storage`, signal);
+      // A broker of the previous release reports only messages.
+      return { name, total: s.retainedBytes + (s.deadLetterBytes || 0) + (s.timerBytes || 0) };
+    }),
+  );
+  return largestBy(sized, (q) => q.total);
+}
+
 export function LargestQueues({ filling }: Pick<Props, 'filling'>) {
   return (
-    <Loaded query={useQuery<{ queues: QueueSummary[] }>('/api/v1/resources/queues', slow)}>
-      {({ queues }) =>
-        queues
-          .filter((q) => q.retainedBytes)
-          .sort((a, b) => b.retainedBytes - a.retainedBytes)
-          .slice(0, largestQueues)
-          .map(({ name }) => (
-            <QueueStorage key={name} queue={name} title={`Storage of ${showName(name)}`} filling={filling} />
-          ))
+    <Loaded query={useQuery('/api/v1/resources/queues', slow, fetchLargest)}>
+      {(queues) =>
+        queues.map(({ name }) => (
+          <QueueStorage key={name} queue={name} title={`Storage of ${showName(name)}`} filling={filling} />
+        ))
       }
     </Loaded>
   );
