@@ -175,7 +175,7 @@ var definitions = []Definition{
 	{
 		Name: LimitStorage, Column: "max_retained_bytes", Unit: "bytes",
 		Label: "Storage", About: "Messages, dead letters, timers, stream state and trace events",
-		Advice: "Set or shorten the completed retention, or delete messages, dead letters or unused consumer groups.",
+		Advice: "Set or shorten the completed retention, or delete messages, dead letters, timers or unused consumer groups.",
 		amount: func(l *Limits) **int64 { return &l.MaxRetainedBytes },
 	},
 	{

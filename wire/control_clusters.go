@@ -89,6 +89,7 @@ type LimitLevel struct {
 	Limit         *float64   `json:"limit" doc:"Null is unlimited."`
 	Burst         *float64   `json:"burst" doc:"Set for rates."`
 	Used          *float64   `json:"used" doc:"For a rate, the tokens spent of the burst. Null if unknown or not applicable."`
+	ResumeAt      *int64     `json:"resume_at,omitzero" doc:"For storage: once it is full, pushes resume when used falls to this."`
 	Refused       int64      `json:"refused"`
 	Shadowed      int64      `json:"shadowed" doc:"Requests that passed only because of shadow mode."`
 	LastRefusedAt *time.Time `json:"last_refused_at"`

@@ -16,6 +16,9 @@ type Webhook struct {
 	Secret     string          `json:"secret,omitzero" etag:"-" doc:"The signing secret. Returned only when it is created or rotated."`
 	LastStatus string          `json:"last_status,omitzero" etag:"-" enum:"pending,delivered,failed" doc:"Status of the newest delivery."`
 	CreatedAt  time.Time       `json:"created_at"`
+
+	FailingSince *time.Time `json:"failing_since,omitzero" etag:"-" doc:"Set if the last attempt failed: when the failures began."`
+	LastError    string     `json:"last_error,omitzero" etag:"-" doc:"Why that attempt failed, such as HTTP 500."`
 }
 
 // WebhookConfig creates a webhook, or changes the fields that it sets.

@@ -20,3 +20,15 @@ func TestFindAThrottledClusterAndPreviewItsChange(t *testing.T) {
 		t.Errorf("status %d, want 0 and two warnings: %s", status, stderr)
 	}
 }
+
+func TestOperatorListsFindingsAndBacklogs(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	for range 3 {
+		c.ok("push", "orders", "1")
+	}
+	c.ok("messages", "dead-letter", "orders", "Default", "0")
+	c.eventually("dead_letters - 1 dead letter to review in orders", "findings", "--cluster", c.cluster)
+	c.prints(c.cluster+" "+c.cluster+" orders 2", "backlogs", "--tenant", c.cluster)
+	c.fails("not found", "findings", "--cluster", "none")
+}

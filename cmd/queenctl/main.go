@@ -129,6 +129,8 @@ func (a *app) rootCommand() *cobra.Command {
 		a.operatorKeysCommand(),
 		a.jobsCommand(), a.movesCommand(),
 		a.activityCommand(),
+		a.findingsCommand(),
+		a.backlogsCommand(),
 		a.usageCommand(),
 		a.billingCommand(),
 		a.refusalCommand(),

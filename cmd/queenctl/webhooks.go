@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	webhookTable = table[wire.Webhook]{"WEBHOOK URL ACTIVE EVENTS LAST-DELIVERY", func(w wire.Webhook) row {
-		return row{w.ID, w.URL, w.Active, cmp.Or(strings.Join(w.Events, ","), "all"), w.LastStatus}
+	webhookTable = table[wire.Webhook]{"WEBHOOK URL ACTIVE EVENTS LAST-DELIVERY FAILING-SINCE ERROR", func(w wire.Webhook) row {
+		return row{w.ID, w.URL, w.Active, cmp.Or(strings.Join(w.Events, ","), "all"), w.LastStatus, w.FailingSince, w.LastError}
 	}}
 	deliveryTable = table[wire.WebhookDelivery]{"DELIVERY CREATED TYPE STATUS ATTEMPTS RESULT NEXT-ATTEMPT", func(d wire.WebhookDelivery) row {
 		var result string

@@ -48,9 +48,12 @@ const (
 )
 
 // quotas are the limits that refuse all pushes once they are reached.
-var quotas = map[string]struct{ full, free string }{
-	"storage": {"the storage quota is full", "The storage quota no longer refuses pushes"},
-	"month":   {"the monthly quota is used up", "The monthly quota no longer refuses pushes"},
+var quotas = map[string]struct {
+	full, free    string
+	resumePercent int64 // pushes resume at this usage
+}{
+	"storage": {"the storage quota is full, and they resume at 90% of it", "The storage quota no longer refuses pushes", 90},
+	"month":   {"the monthly quota is used up", "The monthly quota no longer refuses pushes", 100},
 }
 
 // OfLimit compares the usage of a limit with its amount. advice is the sentence that the limit's refusals give.
@@ -60,9 +63,11 @@ func OfLimit(name, label, advice string, used, amount int64, enforced bool) (all
 		remedy = "; " + strings.ToLower(advice[:1]) + strings.TrimSuffix(advice[1:], ".")
 	}
 	page := Page("limits", "limit", name)
-	if quota, ok := quotas[name]; ok && enforced && used >= amount {
+	quota, isQuota := quotas[name]
+	aboveResume := float64(used)*100 > float64(amount)*float64(quota.resumePercent)
+	if isQuota && enforced && (used >= amount || aboveResume) {
 		all = append(all, Finding{
-			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: page, limit: name, blocks: true,
+			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: page, limit: name, blocks: true, Fading: used < amount,
 			Text: "Pushes are refused: " + quota.full + remedy, Ended: quota.free,
 		})
 	}
@@ -117,5 +122,14 @@ func OfWebhook(id, host string) Finding {
 	return Finding{
 		ID: ID(Webhook, id), Kind: Webhook, Severity: Warning, Page: Page("webhooks/detail", "id", id),
 		Text: subject + " was disabled, because it responded with 410 Gone", Ended: subject + " was enabled or deleted",
+	}
+}
+
+// OfFailingWebhook returns the finding for an enabled webhook whose last attempt has failed. It has no error text, which may quote the URL.
+func OfFailingWebhook(id, host string) Finding {
+	subject := "The webhook to " + Name(host)
+	return Finding{
+		ID: ID(FailingWebhook, id), Kind: FailingWebhook, Severity: Warning, Page: Page("webhooks/detail", "id", id),
+		Text: subject + " is failing, so its events are not delivered", Ended: subject + " works again, or was changed, disabled or deleted",
 	}
 }

@@ -114,7 +114,7 @@ func TestCardShowsOneLinePerLimitAndABlockedClusterFirst(t *testing.T) {
 		all = append(all, OfLimit(name, name, "Delete messages.", used, 100, true)...)
 	}
 	want := []string{
-		"critical: Pushes are refused: the storage quota is full; delete messages -> limits?limit=storage",
+		"critical: Pushes are refused: the storage quota is full, and they resume at 90% of it; delete messages -> limits?limit=storage",
 		"critical: msgs limit: 9 requests refused -> limits?limit=msgs",
 		"critical: queues limit: 7 requests refused -> limits?limit=queues",
 		"critical: req limit: 6 requests refused -> limits?limit=req",

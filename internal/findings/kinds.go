@@ -18,6 +18,8 @@ const (
 	Deletion    = "deletion"
 	Closed      = "closed_account"
 	Maintenance = "maintenance"
+
+	FailingWebhook = "failing_webhook"
 )
 
 // Kind says how the findings of one kind are shown and reported.
@@ -66,6 +68,8 @@ var Kinds = map[string]Kind{
 	Deletion:    {guide: "/docs/guides/organization", Account: true, CoveredBy: "cluster.status_changed"},
 	Closed:      {guide: "/docs/guides/organization", Account: true, CoveredBy: "cluster.status_changed"},
 	Maintenance: {rest: "paused operation", restPage: "queues", TenantOnly: true},
+
+	FailingWebhook: {guide: "/docs/guides/webhooks#retries-and-the-delivery-log", rest: "failing webhook", restPage: "webhooks"},
 }
 
 // Topic returns the kind's mail topic.

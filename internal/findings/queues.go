@@ -43,7 +43,7 @@ type Group struct {
 	Name, Queue, LastError              string
 	Partitions, LagMessages, LagSeconds int64
 	Retrying, BlockedPartitions         int64
-	RateLimitedSeconds                  int64
+	Throttled, RateLimitedSeconds       int64
 	Stopped, Failing                    bool
 	LastPollAt, PausedAt                *time.Time
 }

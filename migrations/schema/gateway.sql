@@ -97,6 +97,15 @@ CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, cluster_id, name,
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, restricted ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.log_change('key', 'id');
 
+CREATE TABLE queengate.backlogs (
+    cluster_id uuid NOT NULL,
+    measured_at timestamp with time zone NOT NULL,
+    retained_bytes bigint,
+    backlog jsonb NOT NULL,
+    PRIMARY KEY (cluster_id),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
+);
+
 CREATE TABLE queengate.billable_usage (
     history_id bigint NOT NULL,
     hour timestamp with time zone NOT NULL,
@@ -239,6 +248,14 @@ CREATE TRIGGER plan_history AFTER INSERT OR DELETE OR UPDATE OF plan_code, statu
 CREATE TRIGGER restricted_owners AFTER UPDATE OF status ON queengate.clusters FOR EACH ROW WHEN (old.status <> new.status) EXECUTE FUNCTION queengate.track_restricted_owners();
 CREATE TRIGGER status_events AFTER UPDATE OF status, delete_at ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.log_change('cluster', 'id');
+
+CREATE TABLE queengate.current_findings (
+    cluster_id uuid NOT NULL,
+    source text NOT NULL,
+    findings jsonb NOT NULL,
+    PRIMARY KEY (cluster_id, source),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
+);
 
 CREATE TABLE queengate.custom_domains (
     id uuid NOT NULL DEFAULT gen_random_uuid(),
@@ -805,6 +822,16 @@ CREATE TABLE queengate.recovery_codes (
     FOREIGN KEY (user_id) REFERENCES queengate.users(id) ON DELETE CASCADE
 );
 
+CREATE TABLE queengate.refusal_counts (
+    cluster_id uuid NOT NULL,
+    limit_name text NOT NULL,
+    shadowed boolean NOT NULL,
+    requests bigint NOT NULL,
+    last_at timestamp with time zone NOT NULL,
+    PRIMARY KEY (cluster_id, limit_name, shadowed),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
+);
+
 CREATE TABLE queengate.refusals (
     request_id uuid NOT NULL,
     cluster_id uuid,
@@ -1219,6 +1246,8 @@ CREATE TABLE queengate.webhooks (
     paused_until timestamp with time zone NOT NULL DEFAULT '1970-01-01 00:00:00+00'::timestamp with time zone,
     thresholds jsonb NOT NULL DEFAULT '{}'::jsonb,
     gone boolean NOT NULL DEFAULT false,
+    failing_since timestamp with time zone,
+    last_error text,
     PRIMARY KEY (id),
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE,
     CHECK (length(url) <= 2048)

@@ -85,6 +85,9 @@ func getEffective(c *call) (wire.EffectiveLimits, error) {
 	if err != nil {
 		return wire.EffectiveLimits{}, err
 	}
+	if err := addSavedRefusals(c, u.status.Limits); err != nil {
+		return wire.EffectiveLimits{}, err
+	}
 	out, err := one[wire.EffectiveLimits](c, "cluster", `SELECT c.slug AS cluster, p.code AS plan, c.overrides, p.features,
 			coalesce(c.unbounded_retention, p.unbounded_retention) AS unbounded_retention,
 			coalesce(c.monthly_basis, p.monthly_basis) AS monthly_basis
@@ -130,7 +133,7 @@ func brokerLevels(c *call, cluster *plans.Cluster) map[string]int64 {
 func (u *usage) level(d plans.Definition, s quota.LimitStatus, limits wire.Limits) wire.LimitLevel {
 	level := wire.LimitLevel{
 		Name: s.Name, Field: d.Column, Unit: d.Unit, Mode: s.Mode.String(), Limit: limits[d.Column], Burst: limits[d.Burst],
-		Refused: s.Refused.Count, Shadowed: s.Shadowed.Count,
+		Refused: s.Refused.Count, Shadowed: s.Shadowed.Count, ResumeAt: s.ResumeAt,
 	}
 	if s.Refused.Count > 0 {
 		level.LastRefusedAt = &s.Refused.Last

@@ -25,6 +25,7 @@ func (a *API) saveRecordings(ctx context.Context) {
 	flushDemand := func(ctx context.Context) error { return a.demand.FlushDue(ctx, time.Now()) }
 	var tasks sync.WaitGroup
 	tasks.Go(func() { a.repeat(ctx, refusals.FlushInterval, a.refusals.Flush) })
+	tasks.Go(func() { a.repeat(ctx, refusalCountInterval, a.saveRefusalCounts) })
 	tasks.Go(func() { a.repeat(ctx, demand.FlushInterval, flushDemand) })
 	tasks.Go(func() { a.repeat(ctx, compactInterval, a.compactRecordings) })
 	tasks.Go(func() { a.repeat(ctx, storageInterval, a.meterActiveStorage) })
@@ -33,7 +34,8 @@ func (a *API) saveRecordings(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastFlushTimeout)
 	defer cancel()
 	// The polls of idle clusters go last: there may be more of them than the time allows.
-	if err := errors.Join(a.saveKeyUse(ctx), a.refusals.Flush(ctx), flushDemand(ctx), a.demand.Flush(ctx, time.Now())); err != nil {
+	err := errors.Join(a.saveKeyUse(ctx), a.refusals.Flush(ctx), a.saveRefusalCounts(ctx), flushDemand(ctx), a.demand.Flush(ctx, time.Now()))
+	if err != nil {
 		a.opts.Log.Warn("cannot save the last key use, refusals and demand; lookups and previews will miss them", "err", err)
 	}
 }

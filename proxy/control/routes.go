@@ -40,6 +40,7 @@ func allRoutes() []route {
 		cellRoutes(),
 		statusRoutes(),
 		activityRoutes(),
+		findingRoutes(),
 		operatorKeyRoutes(),
 		auditRoutes(),
 		domainRoutes(),

@@ -3,8 +3,6 @@ package control
 import (
 	"bytes"
 	"encoding/csv"
-	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -14,9 +12,7 @@ import (
 )
 
 const (
-	csvType        = "text/csv"
-	prometheusType = "text/plain; version=0.0.4"
-
+	csvType     = "text/csv"
 	maxTextRows = 50_000
 )
 
@@ -77,48 +73,4 @@ func spreadsheetText(s string) string {
 		}
 	}
 	return strings.Join(cells, ";")
-}
-
-// getMetrics reports the current month. Slugs and operations need no escaping in labels.
-func getMetrics(c *call) (any, error) {
-	u, err := readUsage(c)
-	if err != nil {
-		return nil, err
-	}
-	c.query = url.Values{"group": {"month"}, "by": {"key,op"}, "from": {u.month + "-01"}}
-	l, err := usageListing(c)
-	if err != nil {
-		return nil, err
-	}
-	l.where("op <> ?", "storage")
-	rows, err := wholeReport(c, l)
-	if err != nil {
-		return nil, err
-	}
-	var out bytes.Buffer
-	family := func(name, kind, help string) string {
-		fmt.Fprintf(&out, "# HELP queengate_cluster_%s %s\n# TYPE queengate_cluster_%[1]s %[3]s\n", name, help, kind)
-		return fmt.Sprintf("queengate_cluster_%s{cluster=%q", name, u.cluster.Slug)
-	}
-	for i, name := range usageCounters {
-		series := family(name+"_total", "counter", "Usage since the start of the month: "+name+".")
-		for _, r := range rows {
-			if r.Start.Format("2006-01") == u.month { // another gateway may be in the next month already
-				fmt.Fprintf(&out, "%s,key=\"%s\",op=%q} %d\n", series, labelEscaper.Replace(r.Key), r.Op, countersOf(&r)[i])
-			}
-		}
-	}
-	gauge := func(name, help string, value *int64) {
-		if value != nil {
-			fmt.Fprintf(&out, "%s} %d\n", family(name, "gauge", help), *value)
-		}
-	}
-	gauge("retained_bytes", "Bytes stored now.", u.retained)
-	gauge("retained_limit_bytes", "The storage limit.", u.cluster.Limits.MaxRetainedBytes)
-	gauge("month_messages", "Messages charged to this month's quota.", &u.levels.MonthMessages)
-	gauge("month_limit_messages", "The monthly quota.", u.cluster.Limits.MonthlyMessages)
-	if err := writeScheduleMetrics(c, &out, family); err != nil {
-		return nil, err
-	}
-	return &response{Body: out.Bytes(), text: true}, nil
 }

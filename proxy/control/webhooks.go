@@ -45,7 +45,7 @@ func webhookRoutes() []route {
 }
 
 const (
-	selectWebhooks = `SELECT id, url, events, active, thresholds, created_at,
+	selectWebhooks = `SELECT id, url, events, active, thresholds, created_at, failing_since, last_error,
 		(SELECT status FROM queengate.webhook_deliveries WHERE webhook_id = w.id ORDER BY created_at DESC LIMIT 1) AS last_status
 	FROM queengate.webhooks w WHERE (cluster_id = $1 OR cluster_id IS NULL AND $1 IS NULL)`
 

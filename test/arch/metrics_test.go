@@ -18,6 +18,9 @@ var (
 	labelName  = regexp.MustCompile(`^[a-z_]+$`)
 )
 
+// tenantMetricFiles declare the tenants' metrics, which are not on the ops port.
+var tenantMetricFiles = []string{"broker/internal/manage/metrics.go", "proxy/control/metrics.go", "proxy/control/allmetrics.go"}
+
 // metricTable lists the metrics declared in the source. A scrape would miss those that appear only with some setting or
 // after some failure. A test in deploy compares the table with real scrapes.
 func metricTable(t *testing.T) string {
@@ -26,7 +29,7 @@ func metricTable(t *testing.T) string {
 		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "deploy/") {
 			continue
 		}
-		if name == "broker/internal/manage/metrics.go" { // a tenant's metrics, which are not on the ops port
+		if slices.Contains(tenantMetricFiles, name) {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), repositoryRoot+name, nil, parser.SkipObjectResolution)

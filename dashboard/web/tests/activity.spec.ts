@@ -26,9 +26,7 @@ test('the operator finds a throttled tenant and previews a larger plan', async (
     addEventListener('keydown', count('keys'), true);
   });
   await ui.enter('Operator');
-  await expect(ui.main).toContainText(
-    `${tenant.slug} is throttled: 30 requests refused. Main cause: Message rate limit`,
-  );
+  await expect(ui.main).toContainText(`${tenant.slug}: Message rate limit: 30 requests refused`);
   await expect(
     ui.main.getByRole('img', { name: /^Requests per minute. [\d,]+ served and [1-9][\d,]+ refused/ }),
   ).toBeVisible();

@@ -62,6 +62,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     Clusters: [slug, [slug, 'sets no limits'], ['Overrides and shadow mode', 'Policies']],
     Plans: [markup, ['no-limits', 'Policies']],
     'Usage report': [slug],
+    Findings: ['What needs attention in all clusters'],
     'Refusal lookup': ['Recent refusals'],
     Users: [markup, [email, markup]],
     'Operator keys': [markup],

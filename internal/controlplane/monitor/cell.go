@@ -27,7 +27,8 @@ type cell struct {
 
 	busy     sync.Mutex // held by a check
 	checks   int
-	delivers bool // its database works, and pops are not paused
+	works    bool // it responds, and its database works
+	delivers bool // it works, and pops are not paused
 	cursor   usagewire.Cursor
 	clusters map[uuid.UUID]*cluster // by broker tenant
 }
@@ -42,7 +43,8 @@ func (cell *cell) checkClusters(ctx context.Context, targets []*target) (costly 
 	changes, err := cell.opts.Cells.StorageChanges(asking, cell.slug, cell.cursor)
 	if err != nil {
 		// Thresholds and quotas are then checked as if everything had changed.
-		cell.delivers, changes, err = false, usagewire.Changes{}, fmt.Errorf("ask cell %s for changes: %w", cell.slug, err)
+		cell.works, cell.delivers = false, false
+		changes, err = usagewire.Changes{}, fmt.Errorf("ask cell %s for changes: %w", cell.slug, err)
 		if asking.Err() != nil {
 			return nil, err // the cell hangs
 		}
@@ -105,11 +107,9 @@ func (cell *cell) checkCostly(ctx context.Context, costly map[*cluster]*target) 
 
 // checkSwitches reports the findings that all clusters of the cell share.
 func (cell *cell) checkSwitches(ctx context.Context, targets []*target) error {
-	if !slices.ContainsFunc(targets, func(t *target) bool { return t.wants.findings }) {
-		return nil
-	}
 	found, err := cell.readSwitches(ctx, cell.slug)
-	cell.delivers = err == nil && len(found[fromDatabase]) == 0 && !slices.ContainsFunc(found[fromCell], findings.PausesDeliveries)
+	cell.works = err == nil && len(found[fromDatabase]) == 0
+	cell.delivers = cell.works && !slices.ContainsFunc(found[fromCell], findings.PausesDeliveries)
 	for _, t := range targets {
 		err = cmp.Or(err, cell.report(ctx, t, found, nil))
 	}
@@ -129,7 +129,7 @@ func (cell *cell) checkLevels(ctx context.Context, due []*cluster) (clusterLevel
 		}
 	}
 	for _, c := range due {
-		if cell.checksFindings(c) && !forQuotas(c) {
+		if cell.works && !forQuotas(c) {
 			others = append(others, c.Cluster)
 		}
 	}
@@ -151,6 +151,7 @@ func (cell *cell) checkCluster(ctx context.Context, c *cluster, levels clusterLe
 	ended := cell.now()
 	if listed {
 		err = errors.Join(err, cell.checkThresholds(ctx, c.target, &queues), cell.report(ctx, c.target, found, &queues))
+		err = errors.Join(err, cell.saveReading(ctx, c.Cluster, found, &queues, levels))
 	}
 
 	c.backlog = err != nil || queues.Backlog

@@ -3,6 +3,7 @@ package monitor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -26,9 +27,7 @@ type controlReading struct {
 func (m *Monitor) checkControl(ctx context.Context, all targets) error {
 	var clusters []*plans.Cluster
 	for _, t := range all {
-		if t.wants.findings {
-			clusters = append(clusters, t.Cluster)
-		}
+		clusters = append(clusters, t.Cluster)
 	}
 	if len(clusters) == 0 {
 		return nil
@@ -40,7 +39,7 @@ func (m *Monitor) checkControl(ctx context.Context, all targets) error {
 	for id, t := range all {
 		err = cmp.Or(err, m.report(ctx, t, observed{fromControl: found[id]}, nil))
 	}
-	return err
+	return errors.Join(err, m.saveControlFindings(ctx, found))
 }
 
 func (m *Monitor) readControl(ctx context.Context, clusters []*plans.Cluster) (map[uuid.UUID][]findings.Finding, error) {
@@ -101,7 +100,7 @@ func (r *controlReading) monthlyQuotas(ctx context.Context) error {
 	return err
 }
 
-// selectRefusals counts a cluster's newest 300 refusals of the last five minutes by limit. It searches the text, because the JSON
+// selectRefusals counts a cluster's newest 300 refusals by a limit in the last five minutes. It searches the text, because the JSON
 // operators fail on a message that contains \u0000. Limits that a retry cannot pass come first.
 const selectRefusals = `SELECT cluster_id, name, count(*), max(at), bool_or(sampled OR n = 300) FROM (
 		SELECT r.*, row_number() OVER (PARTITION BY r.cluster_id) AS n FROM unnest($1::uuid[]) c (id), LATERAL (
@@ -110,6 +109,7 @@ const selectRefusals = `SELECT cluster_id, name, count(*), max(at), bool_or(samp
 				strpos(detail::text, '"sampled":true') > 0 AS sampled
 			FROM queengate.refusals WHERE cluster_id = c.id AND at > now() - interval '5 minutes'
 				AND strpos(detail::text, '"reason":"') = 0 -- anyone can have a token refused
+				AND strpos(detail::text, '"limit":{"name":"') > 0 -- malformed requests must not hide throttling
 			ORDER BY at DESC LIMIT 300) r) r
 	WHERE name IS NOT NULL GROUP BY 1, 2 ORDER BY bool_and(passes), 3 DESC, 2`
 
@@ -152,7 +152,13 @@ func (r *controlReading) keys(ctx context.Context) error {
 
 func (r *controlReading) webhooks(ctx context.Context) error {
 	var id, host string
-	return r.scan(ctx, `SELECT cluster_id, id::text, queengate.webhook_host(url) FROM queengate.webhooks
-		WHERE cluster_id = ANY ($1) AND gone AND NOT active ORDER BY created_at, id`,
-		[]any{&id, &host}, func(*plans.Cluster) []findings.Finding { return []findings.Finding{findings.OfWebhook(id, host)} })
+	var active bool
+	return r.scan(ctx, `SELECT cluster_id, id::text, queengate.webhook_host(url), active FROM queengate.webhooks
+		WHERE cluster_id = ANY ($1) AND CASE WHEN active THEN failing_since IS NOT NULL ELSE gone END ORDER BY created_at, id`,
+		[]any{&id, &host, &active}, func(*plans.Cluster) []findings.Finding {
+			if active {
+				return []findings.Finding{findings.OfFailingWebhook(id, host)}
+			}
+			return []findings.Finding{findings.OfWebhook(id, host)}
+		})
 }

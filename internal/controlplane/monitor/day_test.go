@@ -109,6 +109,9 @@ func incidentsOf(s *mailServer, w *workload) map[string]incident {
 		findings.Status:      {words: "the operator has blocked them", start: call("set_cluster_status(id, 'push_blocked')")},
 		findings.Deletion:    {words: "unless an owner undoes that", start: call("schedule_deletion(tenant_id, id)")},
 		findings.Closed:      {words: "unless an owner reopens it", start: call("schedule_deletion(tenant_id, NULL)")},
+		findings.FailingWebhook: {
+			words: "its events are not delivered", start: func() { s.hook(s.acme).respond(500) },
+		},
 		findings.Refusals: {
 			words: "Message rate limit", repeat: true,
 			start: sql(`INSERT INTO queengate.refusals VALUES (gen_random_uuid(), $1, now(), '{"limit":{"name":"msgs"}}')`),

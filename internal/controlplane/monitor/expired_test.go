@@ -15,8 +15,11 @@ func TestExpiredMessagesAreReportedOnceAnHour(t *testing.T) {
 	var asked string
 	checkAfter := func(d time.Duration, history string) error {
 		w.serve = func(cluster, path string) string {
+			if routeOf(path) != "analytics/retention" {
+				return respond(path, "[]", "", "")
+			}
 			if asked, _ = url.QueryUnescape(path); cluster != "acme" {
-				t.Errorf("read cluster %s, which no webhook watches", cluster)
+				t.Errorf("read the history of cluster %s, which no webhook watches", cluster)
 			}
 			return history
 		}

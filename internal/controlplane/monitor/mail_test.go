@@ -117,13 +117,10 @@ func TestSuspensionAndDeletionHaveTheirOwnSubjects(t *testing.T) {
 	h.want("type", slices.Repeat([]string{"cluster.status_changed"}, 7)...)
 }
 
-func TestWebhookIsMailedOnlyIfItsReceiverDisabledIt(t *testing.T) {
+func TestWebhookIsMailedIfItsReceiverDisabledItButNotIfAUserDid(t *testing.T) {
 	s := newMailServer(t)
 	w, h := s.gateway(), s.hook(s.acme)
 	setActive := func(active bool) { s.query("SELECT queengate.update_webhook($1, NULL, NULL, $2)", h.id, active) }
-	h.respond(500)
-	s.pass(6, w)
-	s.wantMail()
 	h.respond(410)
 	s.pass(6, w)
 	if m := s.wantMail("ann: acme needs attention"); !strings.Contains(m.Body, "The webhook to hooks.invalid was disabled") {

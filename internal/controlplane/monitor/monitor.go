@@ -1,5 +1,6 @@
 // Package monitor decides when to read a cluster and what has changed in it. It queues the resulting events in the control
-// database, from which the packages webhook and mail send them. The rules are in package findings.
+// database, from which the packages webhook and mail send them. It also stores each cluster's current findings and backlog there, for
+// the admin API. The rules are in package findings.
 //
 // One gateway at a time runs the checks. A change commits with its event, and only if nobody else has made it, so any gateway can take over.
 package monitor

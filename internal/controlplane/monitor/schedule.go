@@ -100,7 +100,7 @@ func (cell *cell) noteChanges(changes usagewire.Changes) {
 
 // checksFindings is false while workers are refused, since all of them would then seem to have stopped.
 func (cell *cell) checksFindings(c *cluster) bool {
-	return c.wants.findings && cell.delivers && c.Status < plans.Paused
+	return cell.delivers && c.Status < plans.Paused
 }
 
 // due returns the clusters to read now. Those that are due for their thresholds are exempt from all bounds. Of the rest, those with
@@ -114,10 +114,10 @@ func (cell *cell) due() (exempt, bounded []*cluster) {
 		case c.inFlight.Load():
 		case len(c.wants.watchers) > 0 && (c.changed || c.backlog || isDue):
 			exempt = append(exempt, c)
-		case !cell.checksFindings(c) || c.pauseUntil.After(now.Time):
-		case c.unsettled(now):
+		case !cell.works || c.pauseUntil.After(now.Time):
+		case cell.checksFindings(c) && c.unsettled(now):
 			unsettled = append(unsettled, c)
-		case isDue || c.skipped:
+		case isDue || c.skipped && cell.checksFindings(c):
 			others = append(others, c)
 		}
 	}

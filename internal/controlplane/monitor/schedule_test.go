@@ -13,16 +13,22 @@ import (
 const addClusters = "SELECT queengate.create_cluster((queengate.cluster($1)).tenant_id, 'c' || n, 'free', 'eu') FROM generate_series(1, $2) n"
 
 func TestRequestsOfTwentyIdleClustersInTwentyChecks(t *testing.T) {
+	// Each cluster is read once, with acme and rival. Only events need the levels again, or the retention history without a group.
+	once := func(levels, retention int) map[string]int {
+		return map[string]int{
+			"consumer-groups": 22, "resources/queues": 22, "analytics/retention": retention, "changes": 20, "switches": 20, "levels": levels,
+		}
+	}
 	for events, want := range map[string]map[string]int{
-		"{alert.lag,alert.dead_letters}": {"consumer-groups": 20, "resources/queues": 20, "changes": 20},
-		"{}":                             {"consumer-groups": 20, "resources/queues": 20, "changes": 20, "switches": 20, "levels": 5, "analytics/retention": 20},
-		"{statement.issued}":             {},
+		"{alert.lag,alert.dead_letters}": once(1, 1),
+		"{}":                             once(5, 21),
+		"{statement.issued}":             once(1, 1),
 	} {
 		t.Run(events, func(t *testing.T) {
 			w := newWorld(t)
 			w.quiet = true
 			for _, cluster := range w.query(addClusters, w.rival, 20) {
-				if h := w.listen(cluster, events); len(want) > 0 {
+				if h := w.listen(cluster, events); events != "{statement.issued}" {
 					w.query(`SELECT queengate.set_webhook_thresholds($1, '{"lag_messages":10,"dead_letters":0}')`, h.id)
 				}
 			}
@@ -47,6 +53,7 @@ func TestThresholdsAreExemptFromTheBoundsOnFindings(t *testing.T) {
 		return respond(path, `[{"name":"g","queue":"q","failing":true,"partitions":1000000,"lagMessages":1,"lagSeconds":`+lag+`}]`, "", "")
 	}
 	w.pass(1, m)
+	clear(w.reads)
 	w.query(`SELECT queengate.set_webhook_thresholds($1, '{"lag_seconds":60}')`, h.id)
 	w.pass(4, m)
 	w.quiet, w.switches.Pop, lag = true, new(true), "61"
@@ -78,8 +85,8 @@ func TestFullStorageIsReportedBesideItsQuotaEvents(t *testing.T) {
 	w.pass(1, m)
 	h.take("data->>'quota', data->>'percent'", "storage 80", "storage 90", "storage 100")
 	w.pass(3, m)
-	h.take(summaries, "finding.opened Pushes are refused: the storage quota is full; "+
-		"set or shorten the completed retention, or delete messages, dead letters or unused consumer groups")
+	h.take(summaries, "finding.opened Pushes are refused: the storage quota is full, and they resume at 90% of it; "+
+		"set or shorten the completed retention, or delete messages, dead letters, timers or unused consumer groups")
 	for _, w.storage = range []int64{0, 80} {
 		w.pass(1, m)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/plans"
 )
 
-// target is a cluster whose events somebody receives, with what the control database says about it at the start of a check.
+// target is a cluster that is not being deleted, with what the control database says about it at the start of a check.
 type target struct {
 	*plans.Cluster
 	wants       subscriptions
@@ -19,7 +19,7 @@ type target struct {
 	unreported  *period             // set if it is due for the event messages.expired
 }
 
-// subscriptions decide what is measured in a cluster.
+// subscriptions decide which events a cluster raises.
 type subscriptions struct {
 	findings bool
 	quotas   bool // the event quota.threshold_reached
@@ -50,16 +50,18 @@ const selectActivity = `SELECT cluster_id, max(until) - now() FROM (
 	GROUP BY 1`
 
 func (m *Monitor) loadTargets(ctx context.Context, hasWebhooks bool) (targets, error) {
-	all, snapshot := targets{}, m.opts.Snapshot()
+	all := targets{}
+	for _, c := range m.opts.Snapshot().Clusters() {
+		if c.Status != plans.Deleting {
+			all[c.ID] = &target{Cluster: c, tracked: map[string]*tracked{}}
+		}
+	}
 	var id uuid.UUID
-	// add makes a target of each cluster in the first column of a query.
+	// add completes the target of each cluster in the first column of a query.
 	add := func(sql string, args, columns []any, set func(*target)) error {
 		return m.db.Each(ctx, sql, args, append([]any{&id}, columns...), func() {
-			if c := snapshot.ClusterByID(id); c != nil && c.Status != plans.Deleting {
-				if all[id] == nil {
-					all[id] = &target{Cluster: c, tracked: map[string]*tracked{}}
-				}
-				set(all[id])
+			if t := all[id]; t != nil {
+				set(t)
 			}
 		})
 	}

@@ -26,12 +26,15 @@ END
 $$;
 
 -- update_webhook keeps the fields whose argument is NULL. It ends a pause, since the receiver may have been fixed.
+-- A new URL, enabling and disabling also end a failure.
 CREATE OR REPLACE FUNCTION queengate.update_webhook(p_id uuid, p_url text, p_events text[], p_active boolean) RETURNS void
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     UPDATE queengate.webhooks SET url = coalesce(p_url, url), events = coalesce(p_events, events), active = coalesce(p_active, active),
-        paused_until = DEFAULT, gone = gone AND p_active IS NOT TRUE
+        paused_until = DEFAULT, gone = gone AND p_active IS NOT TRUE,
+        failing_since = CASE WHEN url = coalesce(p_url, url) AND active = coalesce(p_active, active) THEN failing_since END,
+        last_error = CASE WHEN url = coalesce(p_url, url) AND active = coalesce(p_active, active) THEN last_error END
     WHERE id = p_id;
     SELECT queengate.audit_webhook(p_id, 'webhook_updated');
 $$;
@@ -157,7 +160,10 @@ LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-    UPDATE queengate.webhooks SET leased_until = now() WHERE id = p_webhook AND leased_until = p_leased_until;
+    UPDATE queengate.webhooks SET leased_until = now(),
+        failing_since = CASE WHEN p_status <> 'delivered' THEN coalesce(failing_since, now()) END,
+        last_error = CASE WHEN p_status <> 'delivered' THEN coalesce(p_attempt ->> 'error', 'HTTP ' || (p_attempt ->> 'status')) END
+    WHERE id = p_webhook AND leased_until = p_leased_until;
     IF NOT FOUND THEN
         RETURN;
     END IF;

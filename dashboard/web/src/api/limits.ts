@@ -41,6 +41,8 @@ export interface Level {
   limit: number | null;
   burst: number | null;
   used: number | null;
+  /** For storage: once it is full, pushes resume at this usage. */
+  resume_at?: number;
   refused: number;
   shadowed: number;
   last_refused_at: string | null;

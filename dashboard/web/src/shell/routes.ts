@@ -29,6 +29,7 @@ import { GettingStarted } from '../pages/cluster/start';
 import { OperatorWebhookDetail, OperatorWebhooks, WebhookDetail } from '../pages/cluster/webhooks';
 import { CellDetail } from '../pages/operator/cells';
 import { ClusterDetail, Clusters } from '../pages/operator/clusters';
+import { OperatorFindings } from '../pages/operator/findings';
 import { OperatorKeys } from '../pages/operator/keys';
 import { Moves } from '../pages/operator/moves';
 import { OperatorOverview } from '../pages/operator/overview';
@@ -175,6 +176,7 @@ const sections: Section[] = [
     icon: ChartLine,
     pages: [
       page('admin/usage', 'Usage report', 'operator', OperatorUsage),
+      page('admin/findings', 'Findings', 'operator', OperatorFindings),
       page('admin/refusals', 'Refusal lookup', 'operator', OperatorRefusals),
       page('admin/statements', 'Statements', 'operator', OperatorStatements, {
         detail: OperatorStatement,

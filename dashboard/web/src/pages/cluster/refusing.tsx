@@ -3,7 +3,7 @@ import type { EffectiveLimits, List } from '../../api/control';
 import type { LimitRoutes } from '../../api/demand';
 import { limitOf, refusedRecently, type Level } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
-import { ago, count, plural, sentence } from '../../lib/format';
+import { ago, bytes, count, plural, sentence } from '../../lib/format';
 import { here, withQuery } from '../../lib/router';
 import { Notice } from '../../ui/feedback';
 
@@ -75,8 +75,13 @@ export const revealLimit = (name = '') =>
   document.getElementById(`limit-${name}`)?.scrollIntoView({ block: 'nearest' });
 
 /** What a client can do about a limit's refusals. The usual advice, to retry, cannot help with a limit of zero. */
-export const adviceFor = (level: Level) =>
-  level.limit === 0 ? 'The limit is zero, so retrying will not help.' : limitOf(level).advice;
+export function adviceFor(level: Level) {
+  if (level.limit === 0) return 'The limit is zero, so retrying will not help.';
+  const { advice } = limitOf(level);
+  if (!level.limit || level.resume_at === undefined) return advice;
+  const percent = Math.round((100 * level.resume_at) / level.limit);
+  return `${advice ?? ''} Once the limit is reached, pushes resume only at ${percent}% (${bytes(level.resume_at)}).`;
+}
 
 const LimitLink = ({ name = '', text }: { name?: string; text: string }) => (
   <a href={here({ limit: name })} onClick={() => revealLimit(name)}>

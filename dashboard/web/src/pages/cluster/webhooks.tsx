@@ -20,6 +20,8 @@ interface Webhook {
   active: boolean;
   secret?: string;
   last_status?: string;
+  failing_since?: string;
+  last_error?: string;
   thresholds?: Partial<Record<'lag_messages' | 'lag_seconds' | 'dead_letters', number>>;
 }
 
@@ -110,6 +112,11 @@ export const OperatorWebhooks = () => (
 );
 export const OperatorWebhookDetail = () => <Detail owner={operator} />;
 
+function statusOf(hook: Webhook) {
+  if (!hook.active) return 'disabled';
+  return hook.failing_since ? 'failing' : 'active';
+}
+
 const result = (attempt?: Attempt) => (attempt?.status ? `HTTP ${attempt.status}` : (attempt?.error ?? '–'));
 
 const reveal = ({ secret = '' }: Webhook) => (
@@ -183,7 +190,7 @@ function List({ owner }: { owner: Owner }) {
         columns={[
           { title: 'URL', cell: (w) => <a href={href(`${owner.page}/detail`, { id: w.id })}>{w.url}</a> },
           { title: 'Events', cell: (w) => (w.events.length ? <Badges of={w.events} /> : 'All') },
-          { title: 'Status', cell: (w) => <Status of={w.active ? 'active' : 'disabled'} /> },
+          { title: 'Status', cell: (w) => <Status of={statusOf(w)} />, note: (w) => w.active && w.last_error },
           { title: 'Last delivery', cell: (w) => (w.last_status ? <Status of={w.last_status} /> : '–') },
         ]}
       />
@@ -198,9 +205,14 @@ function Detail({ owner }: { owner: Owner }) {
   return (
     <Page title="Webhook" about={query.data?.url} parent={[owner.title, owner.page]} actions={buttons}>
       <Loaded query={query}>
-        {({ active }) => (
+        {({ active, failing_since, last_error }) => (
           <>
             {!active && <Notice tone="warn">This webhook is disabled and receives no events.</Notice>}
+            {active && failing_since && (
+              <Notice tone="bad">
+                Every attempt since <Time at={failing_since} /> has failed. The last one ended with: {last_error}
+              </Notice>
+            )}
             <Deliveries url={`${url}/deliveries`} />
           </>
         )}

@@ -1,5 +1,5 @@
-import { admin } from '../../api/control';
-import { limitOf, refusedRecently } from '../../api/limits';
+import { admin, type List } from '../../api/control';
+import { limitOf } from '../../api/limits';
 import { maintenanceInterval, pausesOf, type Maintenance } from '../../api/maintenance';
 import { useQuery } from '../../api/query';
 import { bytes, count, plural, sentence, sum } from '../../lib/format';
@@ -12,6 +12,7 @@ import { actions, numeric, Table, type Column, type TableProps } from '../../ui/
 import { Time, TimeNote } from '../../ui/values';
 import { CellStatus } from './cells';
 import { ChangePlanButton } from './change-plan';
+import { linkOf, textOf, toneOf, type ClusterFinding } from './findings';
 import { resourceHref, ResourceLink } from './resource';
 
 type Traffic = Record<'requests' | 'refusals' | 'messages_stored' | 'messages_delivered' | 'storage_bytes', number>;
@@ -41,7 +42,7 @@ interface Activity {
 }
 
 const windows = { '5m': '5 min', '1h': '1 h', '24h': '24 h' };
-const throttledShown = 3;
+const findingsShown = 8;
 const requestSeries = ['Served', 'Refused'];
 
 export function OperatorOverview() {
@@ -60,11 +61,7 @@ export function OperatorOverview() {
       <Loaded query={query}>
         {(activity) => (
           <>
-            <Findings
-              query={query}
-              found={[...findings(activity)]}
-              allClear="Every cell responds, nothing is paused, and no cluster is throttled."
-            />
+            <Attention cells={activity.cells} />
             <Rankings {...activity} />
           </>
         )}
@@ -79,20 +76,29 @@ const causeOf = ({ cause }: ClusterActivity) =>
 /** The name of the main cause, if it is one of the limits that plans have. */
 const planLimitOf = ({ cause }: ClusterActivity) => limitOf({ name: cause?.limit ?? '' }).name;
 
-function* findings({ cells, by_refusals }: Activity): Generator<Finding> {
+function Attention({ cells }: Pick<Activity, 'cells'>) {
+  const query = useQuery<List<ClusterFinding>>(
+    withQuery(admin`/findings`, { limit: findingsShown }),
+    maintenanceInterval,
+  );
+  const found = [...cellFindings(cells)];
+  for (const f of query.data?.items ?? []) found.push([toneOf(f), `${f.cluster}: ${textOf(f)}`, linkOf(f)]);
+  if (query.data?.next) found.push(['warn', 'There are more findings. Show all', href('admin/findings')]);
+  return (
+    <Findings
+      query={query}
+      found={found}
+      allClear="Every cell responds, nothing is paused, and the last check found no problem in any cluster."
+    />
+  );
+}
+
+function* cellFindings(cells: CellActivity[]): Generator<Finding> {
   for (const { cell, status, maintenance } of cells) {
     const link = resourceHref({ kind: 'cell', id: cell });
     if (!maintenance && status !== 'dead') yield ['bad', `Cell ${cell} does not respond`, link];
     if (maintenance?.problem) yield ['bad', `Cell ${cell}: ${maintenance.problem}`, link];
     for (const { label } of pausesOf(maintenance)) yield ['bad', `${label} on cell ${cell}`, link];
-  }
-  for (const c of by_refusals.filter((c) => c.cause?.limit).slice(0, throttledShown)) {
-    const verb = refusedRecently({ last_refused_at: c.cause?.last_at ?? null }) ? 'is' : 'was';
-    yield [
-      'warn',
-      `${c.cluster} ${verb} throttled: ${plural(c.refusals, 'request')} refused. Main cause: ${causeOf(c) ?? ''}`,
-      withQuery(resourceHref({ kind: 'cluster', id: c.cluster }), { limit: planLimitOf(c) }),
-    ];
   }
 }
 

@@ -1,0 +1,113 @@
+package monitor
+
+import (
+	"testing"
+	"time"
+)
+
+// wantCurrent compares the stored findings of all clusters, worst first.
+func (w *world) wantCurrent(want ...string) {
+	w.t.Helper()
+	wantRows(w.t, w.query(`SELECT concat_ws(' ', slug, f ->> 'severity', f ->> 'text')
+		FROM queengate.current_findings JOIN queengate.clusters ON id = cluster_id, jsonb_array_elements(findings) f
+		ORDER BY f -> 'rank', f -> 'size' DESC`), want...)
+}
+
+func (w *world) refuse(cluster any, detail string, count int) {
+	w.query(`INSERT INTO queengate.refusals SELECT gen_random_uuid(), $1, clock_timestamp(), $2::text::json
+		FROM generate_series(1, $3) RETURNING ''`, cluster, detail, count)
+}
+
+func TestCurrentFindingsNeedNoReceiver(t *testing.T) {
+	w := newWorld(t)
+	m := w.gateway()
+	w.groups, w.queues = failingGroup, deadLetters(3)
+	w.pass(1, m)
+	w.wantCurrent("acme critical Jobs in q are failing for g, with 2 retrying", "acme warning 3 dead letters to review in q")
+	wantRows(t, w.query("SELECT findings::text FROM queengate.current_findings WHERE findings::text LIKE '%4111%'"))
+
+	w.groups, w.queues = "", deadLetters(4)
+	w.pass(5, m)
+	w.wantCurrent("acme warning 4 dead letters to review in q")
+	w.down = true
+	w.pass(2, m)
+	w.wantCurrent("acme warning 4 dead letters to review in q")
+
+	// The first receiver still gets the finding, although the operator has seen it for a while.
+	w.down = false
+	h := w.listen(w.acme, findingEvents)
+	w.pass(4, m)
+	h.want(summaries, "finding.opened 4 dead letters to review in q")
+}
+
+func TestBacklogsAreMeasuredWhileNothingIsDelivered(t *testing.T) {
+	w := newWorld(t)
+	m := w.gateway()
+	const pending = "SELECT backlog #>> '{groups,0,pending}' FROM queengate.backlogs WHERE cluster_id = $1"
+	w.groups = failingGroup
+	w.pass(1, m)
+	w.switches.Pop = new(true)
+	w.groups = `[{"name":"g","queue":"q","lagMessages":9,"stopped":true,"lastPollAt":"2020-01-01T00:00:00Z"}]`
+	w.pass(1, m)
+	wantRows(t, w.query(pending, w.acme), "9")
+	w.wantCurrent("acme critical Jobs in q are failing for g, with 2 retrying")
+
+	w.query("SELECT queengate.set_cluster_status($1, 'suspended')", w.acme)
+	w.pass(1, m)
+	w.wantCurrent("acme warning The cluster is suspended, so its requests are refused")
+}
+
+func TestThrottlingIsRankedByWhatIsRefusedNow(t *testing.T) {
+	w := newWorld(t)
+	m := w.gateway()
+	const throttled, malformed = `{"status":429,"limit":{"name":"msgs"}}`, `{"status":400,"code":"invalid_request"}`
+	w.refuse(w.rival, throttled, 200)
+	w.advance(time.Minute)
+	w.refuse(w.acme, throttled, 2)
+	w.refuse(w.acme, malformed, 400)
+	w.pass(1, m)
+	w.wantCurrent("acme critical Message rate limit: 2 requests refused", "rival warning Message rate limit: 200 requests refused")
+	w.advance(5 * time.Minute)
+	w.pass(1, m)
+	w.wantCurrent()
+}
+
+func TestFailingWebhookIsAFindingUntilADeliverySucceeds(t *testing.T) {
+	w := newWorld(t)
+	m := w.gateway()
+	failing, other := w.listen(w.acme, "{key.expiring}"), w.listen(w.acme, findingEvents)
+	failing.respond(500)
+	w.pass(4, m)
+	other.take(summaries, "finding.opened The webhook to hooks.invalid is failing, so its events are not delivered")
+
+	w.query(`SELECT queengate.record_webhook_attempt(NULL, id, leased_until, '{"status": 200}', 'delivered', NULL)
+		FROM queengate.webhooks WHERE id = $1`, failing.id)
+	w.pass(4, m)
+	other.take("type", "finding.resolved")
+
+	for _, change := range []string{"'https://new.invalid', NULL, NULL", "NULL, NULL, false"} {
+		failing.respond(500)
+		w.query("SELECT queengate.update_webhook($1, "+change+")", failing.id)
+		w.pass(1, m)
+		w.wantCurrent()
+	}
+}
+
+func TestFullStorageEndsOnlyWhenPushesResume(t *testing.T) {
+	w := newWorld(t)
+	h, m := w.listen(w.acme, findingEvents), w.gateway()
+	w.query(`SELECT queengate.set_limit_override($1, '{"max_retained_bytes": 100}')`, w.acme)
+	const event = "type, data->>'severity'"
+	w.storage = 97
+	w.pass(5, m)
+	h.take(event, "finding.opened warning")
+	w.storage = 100
+	w.pass(5, m)
+	h.take(event, "finding.opened critical")
+	w.storage = 97
+	w.pass(5, m)
+	h.take(event)
+	w.storage = 90
+	w.pass(5, m)
+	h.take(summaries, "finding.resolved The storage quota no longer refuses pushes")
+}
