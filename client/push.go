@@ -142,8 +142,7 @@ func (e *PushError) Error() string {
 // temporarily are retried under [Options.Retry]. For more items than the plan allows at once, use [Client.PushAll].
 // Delayed items follow the others in requests of their own, [wire.MaxTimerOps] at a time.
 //
-// Concurrent calls that each push one small item without a delay or DedupUntil to the same queue share requests. Each still has its
-// own result, retries and context. Single items with a delay or DedupUntil share one if they wait for the same TransactionID.
+// Concurrent calls that each push one small item to the same queue share requests. Each still has its own result, retries and context.
 //
 // The error is a [*PushError] if single items failed, and an [*Error] if the whole call did; then nothing is stored,
 // unless its outcome is unknown. In both cases the results carry every item's transaction id, generated ones included:

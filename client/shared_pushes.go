@@ -31,9 +31,11 @@ type sharedPushes struct {
 
 // pushTarget is what the pushes of one request have in common.
 type pushTarget struct {
-	queue string
-	spool string
-	token string // "" without a token function
+	queue   string
+	spool   string
+	token   string // "" without a token function
+	delayed bool   // delayed items have a route of their own
+	unique  bool   // an item with DedupUntil keeps its whole request from being buffered
 }
 
 // targetPushes exists while calls push to its target.
@@ -58,7 +60,7 @@ type sharedPush struct {
 
 // mayShare reports whether a push may share its request.
 func (c *Client) mayShare(ctx context.Context, items []item) bool {
-	return c.pushes.enabled && len(items) == 1 && items[0].due == nil && items[0].DedupUntil == "" && items[0].size() <= maxSharedItem &&
+	return c.pushes.enabled && len(items) == 1 && items[0].size() <= maxSharedItem &&
 		!c.pushes.refused.active() && ctx.Err() == nil && httptrace.ContextClientTrace(ctx) == nil
 }
 
@@ -84,7 +86,8 @@ func (c *Client) addPushers(key pushTarget, n int) *coalescer[*sharedPush] {
 
 // runShared is run for a single item that may share its first request.
 func (p *pushJob) runShared(ctx context.Context) {
-	target, alone := pushTarget{queue: p.items[0].Queue, spool: p.c.spool}, ctx
+	it, alone := &p.items[0], ctx
+	target := pushTarget{queue: it.Queue, spool: p.c.spool, delayed: it.due != nil, unique: it.due == nil && it.DedupUntil != ""}
 	if tokens := p.c.tokens; tokens != nil {
 		held := tokens.hold(ctx, p.c.timeout)
 		target.token, alone = held.token, tokens.use(ctx, held)
@@ -119,6 +122,7 @@ func (p *pushJob) attemptWith(ctx context.Context, others *coalescer[*sharedPush
 		if leave := push.leave.Swap(new(func() {})); leave != nil {
 			(*leave)()
 			e.Outcome, e.Attempts = wire.OutcomeUnknown, 1
+			p.c.writes.blockUntil(push.done, jobResources(push.item))
 		}
 		p.fail([]int{0}, e)
 		return true
@@ -199,17 +203,23 @@ func (c *Client) attemptPushes(ctx context.Context, pushes []*sharedPush, refusa
 		}
 	}
 	for i, push := range pushes {
+		push.result, push.err = job.results[i], job.abort
 		// A caller that cannot wait so long goes alone, since one message needs fewer tokens.
 		if pause > 0 && hasTime(push.ctx, pause) {
 			push.repeats++
 			again = append(again, push)
 			continue
 		}
-		push.result, push.err = job.results[i], job.abort
 		close(push.done)
 	}
 	if len(again) > 0 {
 		sleep(ctx, pause)
 	}
-	return slices.DeleteFunc(again, func(push *sharedPush) bool { return push.ctx.Err() != nil })
+	return slices.DeleteFunc(again, func(push *sharedPush) bool {
+		abandoned := push.ctx.Err() != nil
+		if abandoned {
+			close(push.done)
+		}
+		return abandoned
+	})
 }

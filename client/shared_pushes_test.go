@@ -80,6 +80,7 @@ func TestWhichPushesShareARequest(t *testing.T) {
 		"one id":            {calls: 2, item: Item{Queue: "q", TransactionID: "a"}, sizes: []int{1, 1}, took: coalesceHold},
 		"large items":       {calls: 2, item: Item{Queue: "q", Payload: strings.Repeat("x", maxSharedItem)}, sizes: []int{1, 1}},
 		"a trace context":   {calls: 2, item: Item{Queue: "q"}, baggage: "user=ann", sizes: []int{2}, took: coalesceHold},
+		"with DedupUntil":   {calls: 1, item: Item{Queue: "q", TransactionID: "a", DedupUntil: "started"}, sizes: []int{1}},
 		"another queue":     {calls: 1, item: Item{Queue: "other"}, sizes: []int{1}},
 		"without the spool": {calls: 1, item: Item{Queue: "q"}, noSpool: true, sizes: []int{1}},
 	} {

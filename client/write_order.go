@@ -84,6 +84,24 @@ func (o *writeOrder) leave(k *orderedCall) {
 	o.remove(k)
 }
 
+// blockUntil keeps the waiting calls of these resources from starting until done is closed. A running call uses it before it
+// leaves, if its write is in a request that goes on for other callers.
+func (o *writeOrder) blockUntil(done <-chan struct{}, writes []resource) {
+	if len(writes) == 0 {
+		return
+	}
+	k := &orderedCall{writes: writes}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, r := range writes {
+		o.queues[r] = slices.Insert(o.queues[r], 0, k)
+	}
+	go func() {
+		<-done
+		o.leave(k)
+	}()
+}
+
 // withdraw is leave for a call that gives up waiting. It fails if a shared turn has taken the call's write.
 func (o *writeOrder) withdraw(k *orderedCall) bool {
 	o.mu.Lock()
