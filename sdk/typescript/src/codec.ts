@@ -124,10 +124,21 @@ export function payloadTexts(response: string): (string | undefined)[] {
   return texts;
 }
 
+const utf8 = new TextEncoder();
+
 export function toBase64(text: string): string {
-  return btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
+  const CHUNK_BYTES = 8192; // each byte is an argument, and runtimes limit their number
+  const bytes = utf8.encode(text);
+  let binary = '';
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
+    binary += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + CHUNK_BYTES)) as string;
+  }
+  return btoa(binary);
 }
 
 export function fromBase64(base64: string): string {
-  return new TextDecoder().decode(Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)));
+  const binary = atob(base64);
+  const bytes = new Uint8Array(binary.length);
+  for (let i = 0; i < binary.length; i++) bytes[i] = binary.charCodeAt(i);
+  return new TextDecoder().decode(bytes);
 }

@@ -21,7 +21,7 @@ export interface Encoded {
 }
 
 /** Encodes a message with the headers of `traced`, which are the application's `own` plus those of the trace. */
-export function encodeMessage(
+function encodeMessage(
   own: ItemOptions,
   traced: ItemOptions | undefined,
   toJSON: (headers: ItemOptions['headers']) => string,
@@ -29,6 +29,21 @@ export function encodeMessage(
   if (!traced) return { json: toJSON(own.headers) };
   const headers = own.headers && { ...own.headers }; // the caller may reuse its object
   return { json: toJSON(traced.headers), untraced: () => toJSON(headers) };
+}
+
+/** Encodes a timer or a delayed push, whose `payload` is JSON text. */
+export function encodeTimerOperation(
+  timer: wire.TimerOperation,
+  payload: string,
+  own: ItemOptions,
+  traced: ItemOptions | undefined,
+): Encoded {
+  const base64 = toBase64(payload); // needs no escapes, so it is not encoded again
+  return encodeMessage(
+    own,
+    traced,
+    (headers) => `${encode({ ...timer, headers }).slice(0, -1)},"payload":"${base64}"}`,
+  );
 }
 
 /** An item whose id and bytes are fixed, so that every attempt sends the same. */
@@ -79,17 +94,8 @@ export function encodeItem<T>(
   const payload = encode(data, codec);
   const due = dueTime(options);
   if (due) {
-    const timer = {
-      op: 'push',
-      queue,
-      partition,
-      txn: transactionId,
-      payload: toBase64(payload),
-      ...due,
-      dedupUntil,
-      replace,
-    } as const;
-    const encoded = encodeMessage(options, traced, (headers) => encode<wire.TimerOperation>({ ...timer, headers }));
+    const timer = { op: 'push', queue, partition, txn: transactionId, ...due, dedupUntil, replace } as const;
+    const encoded = encodeTimerOperation(timer, payload, options, traced);
     return { transactionId, resource, delayed: true, dedupUntil, ...encoded };
   }
   if (replace) throw invalidArgument('replace needs delayMs or at');
@@ -118,7 +124,7 @@ function requestBody(member: string, items: EncodedItem[]): Pick<Call<unknown>, 
   };
 }
 
-/** Like `sendItems` for delayed items, which are stored all or none. */
+/** Delayed items are stored all or none. */
 async function sendDelayed(
   transport: Transport,
   items: EncodedItem[],
@@ -141,12 +147,24 @@ async function sendDelayed(
   });
 }
 
-/** Sends items in one request and returns a result for each. Some may have failed although the request succeeded. */
-export async function sendItems(
+/**
+ * Sends items in one request and returns a result for each. Either all are delayed or none is. Some may have failed
+ * although the request succeeded.
+ */
+export function sendItems(
   transport: Transport,
   items: EncodedItem[],
   retry: Retry,
-  { signal, held, onLimit }: Pick<StoreOptions, 'signal' | 'held' | 'onLimit'> = {},
+  options: StoreOptions,
+): Promise<(PushResult | PushFailure)[]> {
+  return (items[0]?.delayed ? sendDelayed : sendImmediate)(transport, items, retry, options);
+}
+
+async function sendImmediate(
+  transport: Transport,
+  items: EncodedItem[],
+  retry: Retry,
+  { signal, held, onLimit }: StoreOptions,
 ): Promise<(PushResult | PushFailure)[]> {
   const { body, status, requestId, headers } = await transport.send<wire.PushResult[] | undefined>({
     method: 'POST',
@@ -215,10 +233,9 @@ export async function store(
       continue;
     }
     const retry = new Retry(transport.retryMs, next.unsure);
-    const send = batch[0]?.delayed ? sendDelayed : sendItems;
     try {
       for (;;) {
-        const sent: (PushResult | PushFailure)[] = await send(transport, batch, retry, { signal, held, onLimit });
+        const sent = await sendItems(transport, batch, retry, { signal, held, onLimit });
         sent.forEach((result, i) => results.set(batch[i] as EncodedItem, result));
         const error = sent.findLast((result) => result.status === 'failed')?.error;
         if (!error) break;

@@ -35,8 +35,17 @@ interface PushCall {
   resolve(result: PushResult | Unstored | Promise<PushResult>): void;
 }
 
-/** The pushes under way to one queue with one token. */
+/** Delayed items have a route of their own, and an item with `dedupUntil` keeps its whole request from being buffered. */
+type Kind = 'plain' | 'delayed' | 'unique';
+
+function kindOf(item: EncodedItem): Kind {
+  if (item.delayed) return 'delayed';
+  return item.unique ? 'unique' : 'plain';
+}
+
+/** The pushes of one kind that are under way to one queue with one token. */
 interface Target {
+  kind: Kind;
   token: string | undefined;
   calls: Coalescer<PushCall>;
   ids: Set<string>;
@@ -47,7 +56,7 @@ interface Target {
  * token. An item that it does not store is sent alone with the same id, so every caller gets its own retries and error.
  */
 export class SharedPushes {
-  /** The queues that have pushes under way. Each has a target for every token, and so nearly always one. */
+  /** The queues that have pushes under way. Each has a target for every kind and token, and so nearly always one. */
   readonly #queues = new Map<string, Target[]>();
   #aloneUntil = 0;
 
@@ -63,11 +72,15 @@ export class SharedPushes {
     };
     if (item.delayed || item.unique) {
       // The server refuses different values of dedupUntil for one id in a request.
-      const kind = `${item.delayed ? 'delayed' : 'unique'} ${item.dedupUntil}`;
+      const kind = `${kindOf(item)} ${item.dedupUntil}`;
       const call = { resource: item.resource, kind, size: item.json.length, signal };
-      return writeTogether(transport, call, item, (items, options) =>
-        store(transport, items, { ...options, isolate: true }),
-      ).then((result) => requireStored([result])[0] as PushResult, fail);
+      // A turn with one item is the caller's own, and may share a request with other ids.
+      const sendTurn = async (items: EncodedItem[], options: SendOptions) =>
+        items.length === 1 ? [await send()] : store(transport, items, { ...options, isolate: true });
+      return writeTogether(transport, call, item, sendTurn).then(
+        (result) => requireStored([result])[0] as PushResult,
+        fail,
+      );
     }
     // On a queue without deduplication each of these pushes is stored, but only if it has a commit of its own. After a
     // duplicate the waiting ones store nothing, so they may overlap.
@@ -84,7 +97,7 @@ export class SharedPushes {
     let held = this.transport.tokens?.hold(signal);
     if (held instanceof Promise) held = await held;
     if (held?.failure || signal?.aborted) return this.#sendAlone(item, { signal, held }, false);
-    const target = this.#target(queue, held?.token);
+    const target = this.#target(queue, kindOf(item), held?.token);
     const { calls, ids } = target;
     // The server stores an id once per request, even if the queue does not deduplicate.
     if (ids.has(item.transactionId)) return this.#sendAlone(item, { signal, held }, false);
@@ -107,11 +120,12 @@ export class SharedPushes {
     }
   }
 
-  #target(queue: string, token: string | undefined): Target {
+  #target(queue: string, kind: Kind, token: string | undefined): Target {
     const targets = this.#queues.get(queue) ?? [];
-    let target = targets.find((each) => each.token === token);
+    let target = targets.find((each) => each.kind === kind && each.token === token);
     if (!target) {
-      target = { token, calls: new Coalescer(MAX_SHARED_ITEMS, (calls) => this.#send(calls, token)), ids: new Set() };
+      const calls = new Coalescer<PushCall>(MAX_SHARED_ITEMS, (calls) => this.#send(calls, token));
+      target = { kind, token, calls, ids: new Set() };
       this.#queues.set(queue, [...targets, target]);
     }
     return target;
@@ -123,14 +137,8 @@ export class SharedPushes {
     else this.#queues.delete(queue);
   }
 
-  #mayShare({ json, delayed, unique }: EncodedItem): boolean {
-    return (
-      !delayed &&
-      !unique &&
-      json.length <= MAX_SHARED_LENGTH &&
-      this.transport.sameForAllCallers &&
-      now() >= this.#aloneUntil
-    );
+  #mayShare({ json }: EncodedItem): boolean {
+    return json.length <= MAX_SHARED_LENGTH && this.transport.sameForAllCallers && now() >= this.#aloneUntil;
   }
 
   async #sendAlone(item: EncodedItem, options: SendOptions, unsure: boolean): Promise<PushResult> {
@@ -153,8 +161,15 @@ export class SharedPushes {
     }
     const abandoned = calls.every((call) => call.signal) ? new AbortController() : undefined;
     let callers = calls.length;
-    const subscriptions =
-      abandoned && calls.map(({ signal }) => onAbort(signal, () => --callers === 0 && abandoned.abort()));
+    const cleanups: (() => void)[] = [];
+    for (const { item, signal } of calls) {
+      if (!signal) continue;
+      const leave = () => {
+        if (item.resource) cleanups.push(this.transport.order.block(item.resource));
+        if (--callers === 0) abandoned?.abort();
+      };
+      cleanups.push(onAbort(signal, leave));
+    }
     try {
       const items = calls.map((call) => call.item);
       const send = () => sendItems(this.transport, items, new RateLimitRetry(), { signal: abandoned?.signal, held });
@@ -168,7 +183,7 @@ export class SharedPushes {
       }
       for (const call of calls) call.resolve(this.#unstored(error));
     } finally {
-      subscriptions?.forEach((unsubscribe) => unsubscribe());
+      for (const cleanup of cleanups) cleanup();
     }
   }
 

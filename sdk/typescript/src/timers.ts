@@ -1,11 +1,11 @@
 import { parseExact } from './bigint.js';
-import { type Codec, decode, encode, fromBase64, type PayloadOptions, toBase64 } from './codec.js';
+import { type Codec, decode, encode, fromBase64, type PayloadOptions } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
 import { newTransactionId } from './id.js';
 import { type ItemOptions, TIMER_OPTIONS } from './item.js';
 import { checkOptions, signalOf } from './options.js';
 import { writeNewest } from './overwrites.js';
-import { dueTime, type Encoded, encodeMessage } from './push.js';
+import { dueTime, type Encoded, encodeTimerOperation } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 import { resource } from './write-order.js';
@@ -48,9 +48,8 @@ export function encodeTimer<T>(
     partition: options.partition,
     ...timerDue(options),
     txn: options.transactionId || newTransactionId(),
-    payload: toBase64(encode(data, codec)),
   };
-  return encodeMessage(options, traced, (headers) => encode({ ...timer, headers }));
+  return encodeTimerOperation(timer, encode(data, codec), options, traced);
 }
 
 function toTimer(timer: wire.Timer): Timer {

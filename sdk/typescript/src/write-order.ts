@@ -67,6 +67,16 @@ export class WriteOrder {
     }
   }
 
+  /**
+   * Keeps the waiting calls of a resource from starting until the returned function is called. A running call uses it
+   * before it leaves, if its write is in a request that goes on for other callers.
+   */
+  block(name: string): () => void {
+    const call = { writes: [name], behind: 0 };
+    this.#queues.set(name, [call, ...(this.#queues.get(name) ?? [])]);
+    return () => this.leave(call);
+  }
+
   /** Lets the next waiting calls start, as far as they have the kind of this running call. Returns them. */
   startFollowers<C extends OrderedCall>({ writes: [name = ''], kind, size = 0 }: C): C[] {
     const started: C[] = [];

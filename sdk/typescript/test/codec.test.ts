@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
 import { parseExact } from '../src/bigint.js';
-import { encode } from '../src/codec.js';
+import { encode, fromBase64, toBase64 } from '../src/codec.js';
 import { encodeItem } from '../src/push.js';
 
 let state = 1;
@@ -13,6 +13,14 @@ function pick<T>(...choices: T[]): T {
 function text(): string {
   return Array.from({ length: pick(1, 2, 6) }, () => pick('a', '"', '\\', '\\ud800', '\n', '\0', 'é', '😀')).join('');
 }
+
+void it('converts text of any length to base64 and back', () => {
+  for (const length of [0, 1, 8191, 8192, 8193, 300_000]) {
+    const original = 'a'.repeat(length) + text().repeat(length % 1000);
+    assert.equal(toBase64(original), Buffer.from(original).toString('base64'));
+    assert.equal(fromBase64(toBase64(original)), original);
+  }
+});
 
 void it('encodes an item as JSON.stringify does', () => {
   for (let n = 0; n < 500; n++) {
