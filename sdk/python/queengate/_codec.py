@@ -28,8 +28,9 @@ def _refuse_constant(name: str) -> NoReturn:
 
 
 _encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_fields)
-# Numbers stay text: int() refuses very long ones, and one such payload must not fail a whole response.
-_scanner = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=_refuse_constant)
+# It only finds the end of a value, so it keeps no objects. Numbers stay text: int() refuses very long ones, and one such payload
+# must not fail a whole response.
+_scanner = json.JSONDecoder(parse_int=str, parse_float=str, object_pairs_hook=len, parse_constant=_refuse_constant)
 
 
 class _Json:
@@ -95,10 +96,15 @@ _user_member = re.compile(r'"(?<=[{,]")(data|value|payload|headers)":\s*')  # a 
 def decode_response(body: bytes) -> Any:
     """Parses a response, but leaves each `data`, `value` and `payload` member as a string of JSON text."""
     text = body.decode()
-    parts, copied, position = [], 0, 0
+    parts, values, copied, position = [], [], 0, 0
     while member := _user_member.search(text, position):
         _, position = _scanner.raw_decode(text, member.end())
         if member[1] != "headers":  # skipped whole, because a header may be named "data"
-            parts += [text[copied:member.end()], _encoder.encode(text[member.end():position])]
+            parts.append(text[copied:member.end()])
+            values.append(text[member.end():position])
             copied = position
-    return json.loads("".join(parts) + text[copied:])
+    if not values:
+        return json.loads(text)
+    # NaN is not JSON, so it can mark the places of the values. The parser then need not read them again.
+    remaining = iter(values)
+    return json.loads("NaN".join([*parts, text[copied:]]), parse_constant=lambda _: next(remaining, None))
