@@ -24,9 +24,12 @@ class Coalescer(Generic[Call, Result]):
     """Sends a call at once, unless a request younger than 5 ms is under way. Calls that arrive meanwhile share the next.
 
     A distant or stalled request therefore holds later calls only briefly. `send` returns one result per call.
+    `on_abandoned` gets a call that is cancelled after its request has started, and the task of that request.
     """
 
-    def __init__(self, send: Callable[[list[Call]], Awaitable[Sequence[Result]]], max_calls: int) -> None:
+    def __init__(self, send: Callable[[list[Call]], Awaitable[Sequence[Result]]], max_calls: int,
+                 on_abandoned: "Callable[[Call, asyncio.Task[None]], None]" = lambda call, task: None) -> None:
+        self._on_abandoned = on_abandoned
         self._send = send
         self._max_calls = max_calls
         self._loop = asyncio.get_running_loop()
@@ -48,8 +51,10 @@ class Coalescer(Generic[Call, Result]):
             return await future
         except asyncio.CancelledError:
             del request.calls[future]
-            if request.task and not request.calls:
-                request.task.cancel()
+            if request.task:
+                self._on_abandoned(call, request.task)
+                if not request.calls:
+                    request.task.cancel()
             raise
 
     async def hold_during(self, request: Awaitable[T]) -> T:

@@ -1,5 +1,6 @@
 """The key-value store and locks."""
 
+import functools
 import math
 import random
 import uuid
@@ -11,6 +12,7 @@ from typing import Any
 from ._clock import now, sleep
 from ._codec import encode_array, encode_object, encode_payload
 from ._errors import Duration, LockError, seconds
+from ._operations import Operation
 from ._overwrites import Overwrite, write_newest
 from ._transport import Response, Transport
 from ._write_order import Extent, Resource, kv_resources
@@ -43,13 +45,6 @@ def expiry(ttl: Duration | None) -> dict[str, object]:
     return {"forever": True} if ttl is None else {"ttlSeconds": math.ceil(seconds(ttl, "ttl"))}
 
 
-async def _operate(transport: Transport, route: str, repeatable: bool, **operation: object) -> Response:
-    body = encode_object(operations=encode_array([encode_object(**operation)]))
-    response = await transport.request("POST", route, body, repeatable=repeatable, lease_slot=operation["op"] == "renew")
-    response.body = response.body["results"][0]
-    return response
-
-
 class AsyncKV:
     """One namespace of the key-value store. A `ttl` is rounded up to seconds; None means forever."""
 
@@ -59,7 +54,7 @@ class AsyncKV:
 
     async def get(self, key: str) -> Entry | None:
         """Returns the key's entry, or None if it is absent or expired."""
-        row = await self._run(True, op="get", key=key)
+        row = await self._operation(True, op="get", key=key).send(self._transport)
         return self._entry(row) if row["found"] else None
 
     async def put(self, key: str, value: object, *, ttl: Duration | None, expect: int | None = None) -> WriteResult:
@@ -87,8 +82,13 @@ class AsyncKV:
             if not (after := page["nextAfter"]):
                 return
 
-    async def _run(self, repeatable: bool, **operation: object) -> Any:
-        return (await _operate(self._transport, "kv", repeatable, ns=self.namespace, **operation)).body
+    def _operation(self, repeatable: bool, **members: object) -> Operation:
+        # Each kind has its own requests, because a limit or a cluster's state may block only some.
+        # A request may write a key only once.
+        op, members["ns"] = members["op"], self.namespace
+        return Operation("kv", target=("kv", self.namespace, op), name=object() if op == "get" else members["key"],
+                         body=encode_object(**members), resource=next(iter(kv_resources(members)), None),
+                         repeat_until=math.inf if repeatable else 0)
 
     async def _write(self, repeatable: bool, **operation: Any) -> WriteResult:
         def replaced(newer: Any) -> Any:
@@ -96,13 +96,13 @@ class AsyncKV:
             own = {**newer, "version": newer["version"] - 1 or 2**53 - 1}
             return {**own, "value": operation["value"].decode()} if "value" in own else own
 
-        writes = kv_resources({"ns": self.namespace, **operation})
-        if writes and operation["op"] == "put" and operation.get("ttlSeconds") != 0:
-            put = Overwrite(Extent(len(operation["value"])), lambda: self._run(repeatable, **operation), replaced)
-            result = await write_newest(self._transport, writes[0], "put", put)
+        write = self._operation(repeatable, **operation)
+        if write.resource and operation["op"] == "put" and operation.get("ttlSeconds") != 0:
+            put = Overwrite(Extent(len(operation["value"])), functools.partial(write.send, self._transport), replaced)
+            result = await write_newest(self._transport, write.resource, "put", put)
         else:
-            async with self._transport.in_order(writes):
-                result = await self._run(repeatable, **operation)
+            async with self._transport.in_order([write.resource] if write.resource else []):
+                result = await write.send(self._transport)
         return WriteResult(result["applied"], self._value(result), result["version"], result.get("reason"))
 
     def _value(self, row: Mapping[str, Any]) -> Any:
@@ -175,7 +175,10 @@ class AsyncLock:
         await self.release()
 
     async def _run(self, op: str, **fields: object) -> Response:
-        return await _operate(self._transport, "locks", True, op=op, name=self.name, **fields)
+        body = encode_object(operations=encode_array([encode_object(op=op, name=self.name, **fields)]))
+        response = await self._transport.request("POST", "locks", body, lease_slot=op == "renew")
+        response.body = response.body["results"][0]
+        return response
 
     def _held(self) -> dict[str, Any]:
         if not self._permit:

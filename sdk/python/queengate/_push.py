@@ -258,14 +258,19 @@ async def after_earlier_writes(transport: Transport, items: Sequence[EncodedItem
 
 def require_stored(results: list[PushResult]) -> list[PushResult]:
     """Returns the results of a call, or raises its error."""
+    if any(result.error for result in results):
+        raise call_error(results)
+    return results
+
+
+def call_error(results: Sequence[PushResult]) -> QueengateError:
+    """Returns the error of a call that has not stored all its items."""
     causes = [result.error for result in results if result.error]
-    if not causes:
-        return results
     refused_whole = not 200 <= causes[0].status < 300 and all(cause.code == causes[0].code for cause in causes)
     if len(causes) == len(results) and refused_whole:
         causes[0].transaction_ids = [result.transaction_id for result in results]
-        raise causes[0]
-    raise _push_error(results, f"{len(causes)} of {len(results)} messages were not stored")
+        return causes[0]
+    return _push_error(results, f"{len(causes)} of {len(results)} messages were not stored")
 
 
 class AsyncBatcher(Generic[T]):

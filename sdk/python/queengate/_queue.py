@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import functools
 import inspect
 import logging
 import math
@@ -14,7 +15,7 @@ from datetime import datetime
 from typing import Any, Generic, TypeVar, overload
 
 from ._backoff import default_backoff
-from ._codec import JSON, Codec, encode_array, encode_object, encode_payload
+from ._codec import JSON, Codec, encode_object, encode_payload
 from ._consumer import STOP_TIMEOUT, Consumer
 from ._delivery import BaseMessage, Start, check_pop, extend, pop, pop_path, pop_query, settle
 from ._errors import Duration, NotFoundError, PushResult, invalid, seconds
@@ -23,6 +24,7 @@ from ._handler import check_payload, check_result
 from ._jobs import AsyncJobs
 from ._kv import AsyncKV, AsyncLock
 from ._lease import Ack, Delivery, split_leases
+from ._operations import Operation
 from ._overwrites import Overwrite, write_newest
 from ._push import AsyncBatcher, DedupUntil, Headers, Item, after_earlier_writes, encode_item, push_all, untraced_request
 from ._run import Run
@@ -203,12 +205,9 @@ class AsyncQueue(Generic[T]):
             repeat_until = time.time() + wait - _REPEAT_MARGIN
             timer = encode_timer(self.name, key, self._encode_payload(data), wait, at, partition, transaction_id, headers,
                                  span.inject(headers))
-
-            async def send() -> None:
-                await self._transport.request("POST", "timers", encode_object(operations=encode_array([timer.body])),
-                                              repeatable=False, repeat_until=repeat_until,
-                                              untraced=untraced_request("operations", timer))
-
+            operation = Operation("timers", target=("timers", self.name), name=key, body=timer.body, resource=timer.resource,
+                                  repeat_until=repeat_until, untraced=untraced_request("operations", timer))
+            send = functools.partial(operation.send, self._transport)
             await write_newest(self._transport, ("timer", self.name, key), f"schedule {partition}",
                                Overwrite(Extent(len(timer.body), wait), send, lambda _: None))
 

@@ -160,7 +160,7 @@ class Transport:
         self.codec = codec
         self.log = logger or logging.getLogger("queengate")
         self.message_burst: int | None = None  # of the plan, once a response has named it
-        self.push_alone_until = 0.0
+        self.alone_until = 0.0  # calls share no request before this time
         self.outages = Outages()
         self.on_retry: Notify | None = None  # replaces the log line of a call that is retried
         self.tokens = TokenSource(key, on_token_refused, timeout) if callable(key) else None

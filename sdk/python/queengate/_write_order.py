@@ -90,15 +90,24 @@ class WriteOrder:
                     warning.cancel()
             yield
         finally:
-            for resource in call.resources:
-                queue = self._queues[resource]
-                was_first = queue[0] is call
-                queue.remove(call)
-                if not queue:
-                    del self._queues[resource]
-                elif was_first and queue[0].behind:
-                    queue[0].behind -= 1
-                    queue[0].woken.set()
+            self._leave(call)
+
+    def block_until(self, request: "asyncio.Task[None]", resource: Resource) -> None:
+        """Keeps the waiting calls of a resource from starting until a request has ended. Its running call must not have left."""
+        call = OrderedCall({resource})
+        self._queues[resource].insert(0, call)
+        request.add_done_callback(lambda _: self._leave(call))
+
+    def _leave(self, call: OrderedCall) -> None:
+        for resource in call.resources:
+            queue = self._queues[resource]
+            was_first = queue[0] is call
+            queue.remove(call)
+            if not queue:
+                del self._queues[resource]
+            elif was_first and queue[0].behind:
+                queue[0].behind -= 1
+                queue[0].woken.set()
 
     def start_followers(self, call: OrderedCall) -> list[OrderedCall]:
         """Lets the next waiting calls start, as far as they have the kind of this running call. Returns them."""

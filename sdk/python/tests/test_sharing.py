@@ -10,23 +10,26 @@ from unittest import mock
 import aiohttp
 
 from queengate import AsyncQueengate, InvalidRequestError, Item, PermissionDeniedError, RateLimitError, UnavailableError
-from queengate._shared_pushes import _under_way
+from queengate._shared_calls import _under_way
 
 from .support import KEY, PATIENCE, URL, unique
 
 
 class SharingTest(unittest.IsolatedAsyncioTestCase):
     async def connect(self, key=KEY, fault=lambda send, body: send(body), **options):
-        """Opens `queue`. Its requests pass through `fault`, and `sizes` gets the number of items in each push."""
+        """Opens `queue` and `kv`. Requests pass through `fault`, and `sizes` gets the number of items or operations in each."""
         asyncio.get_running_loop().set_debug(False)
         self.enterContext(mock.patch("queengate._shared_acks._SHARE_ABOVE_WORKERS", 1))
         qg = await self.enterAsyncContext(AsyncQueengate(URL, key, **options))
+        self.kv = qg.kv(unique())
         self.queue, self.sizes, attempt = qg.queue(unique()), [], qg._transport._attempt
 
         async def intercept(method, target, body, *rest):
             body = json.loads(body or "{}")
             if target.startswith("push?"):
                 self.sizes.append(len(body["items"]))
+            elif target in ("kv", "timers"):
+                self.sizes.append(len(body["operations"]))
             return await fault(lambda sent: attempt(method, target, json.dumps(sent).encode() if sent else None, *rest), body)
 
         qg._transport._attempt = intercept
@@ -39,6 +42,71 @@ class SharingTest(unittest.IsolatedAsyncioTestCase):
         await asyncio.gather(*self.push_each([*range(60), "x" * 8192]))
         self.assertEqual(sorted(self.sizes), [1, 1, 9, 50])
         self.assertEqual(_under_way, {})
+
+    async def test_kv_calls_share_requests_and_keep_their_results(self):
+        await self.connect()
+        keys = [str(n) for n in range(10)]
+        await asyncio.gather(*(self.kv.put(key, int(key), ttl=60) for key in keys))
+        counted = await asyncio.gather(*(self.kv.incr(key, 10, ttl=60, max=14) for key in keys))
+        deleted = await asyncio.gather(*(self.kv.delete(key) for key in ["0", "1", "absent"]))
+        entries = await asyncio.gather(*map(self.kv.get, [*keys, "9"]))
+        self.assertEqual([result.applied for result in counted + deleted], [True] * 5 + [False] * 5 + [True, True, False])
+        self.assertEqual([entry and entry.value for entry in entries], [None, None, 12, 13, 14, 5, 6, 7, 8, 9, 9])
+        self.assertEqual((self.sizes, _under_way), ([1, 9, 1, 9, 1, 2, 1, 10], {}))
+
+    async def test_every_increment_of_one_key_counts(self):
+        await self.connect()
+        results = await asyncio.gather(*(self.kv.incr(key, ttl=60) for key in "abbbb"))
+        self.assertEqual(sorted(result.value for result in results), [1, 1, 2, 3, 4])
+
+    async def test_invalid_operation_fails_alone(self):
+        await self.connect()
+        puts = [self.kv.put(key, 1, ttl=60) for key in ["a", "b", "x" * 2000, "c"]]
+        timers = [self.queue.schedule(key, 1, delay=days * 86_400) for key, days in zip("abxc", [1, 1, 1000, 1])]
+        results = await asyncio.gather(*puts, *timers, return_exceptions=True)
+        self.assertEqual([i for i, result in enumerate(results) if isinstance(result, Exception)], [2, 6])
+        self.assertEqual(self.sizes.count(3), 2)
+        self.assertEqual([entry.key async for entry in self.kv.list()], list("abc"))
+        self.assertEqual([timer.key async for timer in self.queue.timers()], list("abc"))
+
+    async def test_only_harmless_operations_are_repeated_after_a_lost_response(self):
+        async def fault(send, body):
+            response = await send(body)
+            if len(body.get("operations", [])) > 1:
+                raise UnavailableError("lost", outcome="unknown")
+            return response
+
+        async def outcomes(*calls):
+            return [getattr(result, "outcome", "ok") for result in await asyncio.gather(*calls, return_exceptions=True)]
+
+        await self.connect(fault=fault)
+        self.assertEqual(await outcomes(*(self.kv.incr(key, ttl=60) for key in "abc")), ["ok", "unknown", "unknown"])
+        self.assertEqual([entry.value async for entry in self.kv.list()], [1, 1, 1])
+        puts = self.kv.put("a", 2, ttl=60), self.kv.put("b", 2, ttl=60), self.kv.put("new", 2, ttl=60, expect=0)
+        self.assertEqual(await outcomes(*puts), ["ok", "ok", "unknown"])
+        timers = (self.queue.schedule(key, 1, delay=delay) for key, delay in zip("abc", [3600, 3600, 20]))
+        self.assertEqual(await outcomes(*timers), ["ok", "ok", "unknown"])
+        self.assertEqual(self.sizes, [1, 2, 1, 2, 1, 1, 2, 1])
+
+    async def test_delete_waits_for_a_cancelled_put_that_is_in_a_shared_request(self):
+        sent, release = asyncio.Event(), asyncio.Event()
+
+        async def fault(send, body):
+            if len(body["operations"]) > 1:
+                sent.set()
+                await release.wait()
+            return await send(body)
+
+        await self.connect(fault=fault)
+        first, cancelled, other = (asyncio.create_task(self.kv.put(key, 1, ttl=60)) for key in "abc")
+        await sent.wait()
+        cancelled.cancel()
+        delete = asyncio.create_task(self.kv.delete("b"))
+        await asyncio.gather(first, self.kv.get("a"))
+        self.assertEqual(self.sizes, [1, 2, 1])
+        release.set()
+        await asyncio.gather(other, delete)
+        self.assertIsNone(await self.kv.get("b"))
 
     async def test_stalled_push_holds_no_other_and_a_cancelled_one_is_not_sent(self):
         await self.connect(fault=lambda send, body: asyncio.Future() if "stalled" in str(body) else send(body))
