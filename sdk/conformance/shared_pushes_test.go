@@ -3,10 +3,12 @@
 package conformance
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -150,4 +152,119 @@ func throttledPushStaysShared(s *session) {
 	if len(all) > len(ids)/2 {
 		s.Fatalf("%d pushes took %d requests, want at most half", len(ids), len(all))
 	}
+}
+
+// withOptions adds options to every item.
+func withOptions(list []fields, options fields) []fields {
+	for _, item := range list {
+		maps.Copy(item, options)
+	}
+	return list
+}
+
+func delayedAndUniquePushesShareRequests(s *session) {
+	ids := numbered(320)
+	for _, tt := range []struct {
+		name, path, state string
+		list              []fields
+	}{
+		{"generated ids", "/timers", "delayed", withOptions(items(ids...), fields{"delayMs": hour})},
+		{"own ids", "/timers", "delayed", withOptions(namedItems(ids...), fields{"delayMs": hour})},
+		{"replace", "/timers", "delayed", withOptions(namedItems(ids...), fields{"delayMs": hour, "replace": true})},
+		{"dedupUntil", "/push", "waiting", withOptions(namedItems(ids...), fields{"dedupUntil": "started"})},
+	} {
+		s.useNewQueue()
+		before := len(s.requests(tt.path))
+		results := s.pushEach(tt.list).results()
+		if n := len(s.requests(tt.path)) - before; n > len(ids)/4 {
+			s.Fatalf("%s: %d pushes took %d requests, want at most a quarter", tt.name, len(ids), n)
+		}
+		stored := map[string]string{}
+		for _, job := range do[[]delayedJob](s, "jobs", fields{"group": "g", "state": tt.state}) {
+			stored[job.TransactionID] = job.Data
+		}
+		equal(s, tt.name+": the number of jobs", len(stored), len(ids))
+		for i, r := range results {
+			equal(s, tt.name+": the status and the job of a push", r.Status+" "+stored[r.TransactionID], "queued "+ids[i])
+		}
+	}
+}
+
+// mixedPushesKeepTheirKinds requires that a plain push is neither delayed nor kept from the spool by the calls next to it.
+func mixedPushesKeepTheirKinds(s *session) {
+	s.useNewQueue()
+	list := namedItems(numbered(90)...)
+	for i := 0; i < len(list); i += 3 {
+		list[i]["delayMs"], list[i+1]["dedupUntil"] = hour, "started"
+	}
+	s.pushEach(list).wantPushed(numbered(90))
+	equal(s, "the delayed and the stored jobs", []int{len(s.delayedJobs()), len(s.stored(s.queue))}, []int{30, 60})
+	for _, x := range s.requests("/push") {
+		if unique := strings.Count(x.body, `"dedupUntil"`); unique != 0 && unique != strings.Count(x.body, `"payload"`) {
+			s.Fatalf("a request has pushes with and without dedupUntil: %s", x.body)
+		}
+	}
+}
+
+// delayedPushesWithinTheFreePlan has more callers than the plan's burst, and more pushes than its number of timers.
+func delayedPushesWithinTheFreePlan(s *session) {
+	const timers = 110
+	s.limit(fields{
+		"max_msgs_per_sec": 20, "msgs_burst": 100, "max_batch_items": 100, "max_timers": timers, "timer_horizon_s": 7 * 24 * 3600,
+	})
+	s.useNewQueue()
+	s.pushItems(delayed("duplicate", hour))
+	list := withOptions(namedItems(numbered(timers+2)...), fields{"delayMs": hour})
+	list[7], list[9] = delayed("too late", 8*24*hour), delayed("duplicate", hour)
+	list[9]["data"] = "other"
+	outcomes := map[string][]int{}
+	for i, r := range s.begin("pushEach", fields{"items": list, "concurrency": len(list)}).results() {
+		if r.Error != nil {
+			r.Status = r.Error.Code + " " + r.Error.Outcome
+		}
+		outcomes[r.Status] = append(outcomes[r.Status], i)
+	}
+	equal(s, "the pushes beyond the horizon", outcomes["timer_horizon_exceeded none"], []int{7})
+	equal(s, "the duplicates", outcomes["duplicate"], []int{9})
+	equal(s, "the pushes that found no room", len(outcomes["timers_quota_exceeded none"]), 1)
+	equal(s, "the stored pushes", []int{len(outcomes["queued"]), len(s.delayedJobs())}, []int{timers - 1, timers})
+	equal(s, "whether a request was too large", slices.ContainsFunc(s.requests("/timers"), hasStatus(413)), false)
+}
+
+// cancelledPushKeepsItsTurn cancels a push whose request goes on for other callers. The next write to its id must not overtake it.
+func cancelledPushKeepsItsTurn(s *session) {
+	s.useNewQueue()
+	var held atomic.Pointer[string] // the body of the first shared request
+	release := make(chan struct{})
+	s.inject("/timers", always, func(x *exchange, forward func()) {
+		if strings.Count(x.body, `"payload"`) > 1 && held.CompareAndSwap(nil, new(x.body)) {
+			holdUntil(release)(x, forward)
+		} else {
+			forward()
+		}
+	})
+	calls := map[string]call{}
+	s.await("a shared request", func() bool {
+		ids := numbered(len(calls) + 16)[len(calls):]
+		var pushes []fields
+		for _, id := range ids {
+			pushes = append(pushes, pushOf("push", replacement(id, "old", hour)))
+		}
+		for i, c := range s.beginInOrder(pushes...) {
+			calls[ids[i]] = c
+		}
+		return held.Load() != nil
+	})
+	id := regexp.MustCompile(`"txn":"(m\d+)"`).FindStringSubmatch(*held.Load())[1]
+	calls[id].cancel()
+	delete(calls, id)
+	newer := s.beginInOrder(pushOf("push", replacement(id, "new", hour)), pushOf("push", delayed("other", hour)))
+	equal(s, "the result of a push to another id", newer[1].summary(), "queued")
+	close(release)
+	equal(s, "the results of the other callers", slices.Compact(summaries(slices.Collect(maps.Values(calls)))), []string{"queued"})
+	equal(s, "the result of the newer push", newer[0].summary(), "queued")
+	delete(s.client, "name") // in Python, that client is only for ordered calls
+	jobs := s.delayedJobs()
+	at := slices.IndexFunc(jobs, func(job delayedJob) bool { return job.TransactionID == id })
+	equal(s, "the stored version", jobs[at].Data, "new")
 }

@@ -40,6 +40,7 @@ func tokenRenewedOnce(s *session) {
 func tokenSharesRequests(s *session) {
 	s.client = fields{"key": nil, "keys": []string{s.key}}
 	pushesShareRequests(s)
+	delayedAndUniquePushesShareRequests(s)
 }
 
 // First the gateway cannot fetch the provider's keys. Then the token is refused, and the client cannot fetch a new one.
