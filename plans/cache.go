@@ -57,7 +57,8 @@ type Cache struct {
 	synced      atomic.Int64  // Unix nanoseconds of the last successful refresh
 	unavailable atomic.Bool   // the last refresh failed, which has been logged
 	fault       atomic.Value  // the dbfault.Fault of the last refresh
-	catchUpC    chan struct{} // capacity 1: CatchUp wants a refresh
+	wakeC       chan struct{} // capacity 1: a notification or Refresh wants a refresh
+	catchUpC    chan struct{} // capacity 1: CatchUp wants one
 
 	refreshedMu sync.Mutex    // guards refreshed
 	refreshed   chan struct{} // closed and replaced after each refresh
@@ -94,7 +95,7 @@ func NewCache(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options 
 	}
 	b := &Cache{
 		log: log, pool: pg.Wrap(pool), poll: poll, maxAge: DefaultMaxAge, timeout: refreshTimeout,
-		catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
+		wakeC: make(chan struct{}, 1), catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
 	}
 	for _, o := range options {
 		o(b)
@@ -113,10 +114,18 @@ func (b *Cache) Synced() time.Time {
 	return time.Time{}
 }
 
-// CatchUp waits until the snapshot includes every change committed before at, and reports whether it does. It triggers a
-// refresh, which concurrent callers share. It fails at once while the database is unavailable, and when ctx ends. Run must
-// be running. Safe for concurrent use.
+// Refresh waits until the snapshot includes every change committed before the call, and reports whether it does. Concurrent
+// callers share a refresh, which is one lookup if nothing has changed. It fails at once while the database is unavailable,
+// and when ctx ends. Run must be running. Safe for concurrent use.
+func (b *Cache) Refresh(ctx context.Context) bool { return b.awaitSync(ctx, time.Now(), b.wakeC) }
+
+// CatchUp is Refresh for unauthenticated requests, and for the changes committed before at. It may wait for catchUpInterval.
 func (b *Cache) CatchUp(ctx context.Context, at time.Time) bool {
+	return b.awaitSync(ctx, at, b.catchUpC)
+}
+
+// awaitSync requests refreshes through trigger until one that began at or after at has succeeded.
+func (b *Cache) awaitSync(ctx context.Context, at time.Time, trigger chan<- struct{}) bool {
 	for {
 		b.refreshedMu.Lock()
 		refreshed := b.refreshed
@@ -128,7 +137,7 @@ func (b *Cache) CatchUp(ctx context.Context, at time.Time) bool {
 			return false
 		}
 		select {
-		case b.catchUpC <- struct{}{}:
+		case trigger <- struct{}{}:
 		default: // a refresh is already requested
 		}
 		select {
@@ -146,12 +155,11 @@ func (b *Cache) OnChange(f func(old, new *Snapshot)) { b.hooks = append(b.hooks,
 // Run keeps the cache current until ctx ends. While the database is unavailable, the last snapshot is served until it
 // expires, and then an empty one.
 func (b *Cache) Run(ctx context.Context) error {
-	wakeC := make(chan struct{}, 1)
 	var others sync.WaitGroup
 	defer others.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	others.Go(func() { b.listen(ctx, wakeC) })
+	others.Go(func() { b.listen(ctx) })
 	if b.file != nil {
 		others.Go(func() { b.runFileWriter(ctx) })
 	}
@@ -171,7 +179,7 @@ func (b *Cache) Run(ctx context.Context) error {
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-wakeC:
+			case <-b.wakeC:
 			case <-tick.C:
 			case <-b.expiry():
 			case <-catchUpC:
@@ -313,8 +321,8 @@ func (b *Cache) publish(ch *changes, seq int64, synced time.Time) {
 		old, ch = &Snapshot{}, &changes{all: true}
 	}
 	next, composed := b.rows.snapshot(old, ch, seq, time.Now())
-	b.synced.Store(synced.UnixNano())
 	b.setSnapshot(next)
+	b.synced.Store(synced.UnixNano()) // only now may awaitSync return
 	for id := range composed {
 		b.warnIfInconsistent(next.byID.get(id))
 	}
@@ -387,10 +395,10 @@ func readChanges(ctx context.Context, q querier, from anchor, limit int) (logTai
 
 // listen triggers a refresh on every notification, and after every reconnect, because notifications are lost in between. It
 // uses its own connection: a pooled one would lose its subscription.
-func (b *Cache) listen(ctx context.Context, wakeC chan<- struct{}) {
+func (b *Cache) listen(ctx context.Context) {
 	backoff := minBackoff
 	for ctx.Err() == nil {
-		healthy, err := b.listenOnce(ctx, wakeC)
+		healthy, err := b.listenOnce(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -404,7 +412,7 @@ func (b *Cache) listen(ctx context.Context, wakeC chan<- struct{}) {
 }
 
 // listenOnce listens on one connection until it fails; healthy reports that it was subscribed.
-func (b *Cache) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy bool, err error) {
+func (b *Cache) listenOnce(ctx context.Context) (healthy bool, err error) {
 	cfg := b.pool.Config().ConnConfig
 	cfg.RuntimeParams["application_name"] = "queengate listen"
 	conn, err := pgx.ConnectConfig(ctx, cfg)
@@ -423,7 +431,7 @@ func (b *Cache) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy 
 	}
 	for {
 		select {
-		case wakeC <- struct{}{}:
+		case b.wakeC <- struct{}{}:
 		default: // a refresh is already due
 		}
 		if err := b.awaitNotification(ctx, conn); err != nil {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -494,6 +495,40 @@ func TestCatchUpWorksWithoutNotifications(t *testing.T) {
 	cancel()
 	if f.cache.CatchUp(ctx, time.Now()) {
 		t.Error("the wait has no bound")
+	}
+}
+
+func TestRefreshSeesEveryEarlierCommitWithoutTheCatchUpInterval(t *testing.T) {
+	t.Parallel()
+	f := setup(t, time.Hour)
+	f.exec("DROP TRIGGER inval_log_notify ON queengate.inval_log")
+	cache := NewCache(slog.New(slog.DiscardHandler), f.cache.pool.Pool, time.Hour)
+	cache.catchUpC = nil                 // a refresh that waits for the interval never starts
+	var applied atomic.Pointer[Snapshot] // by the last hook, as the gateway's limiter does
+	cache.OnChange(func(_, next *Snapshot) { applied.Store(next) })
+	ctx, cancel := context.WithTimeout(t.Context(), longest)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	if err := cache.Load(ctx); err != nil {
+		t.Fatal(err)
+	}
+	running.Go(func() {
+		if err := cache.Run(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+	for n := range byte(10) {
+		f.exec("SELECT queengate.issue_api_key($1, $2, $3, $4, '{read}')", f.cluster, fmt.Sprint("new", n), hash(10+n), fmt.Sprint("AAAAAA1", n))
+		var readers sync.WaitGroup
+		for range 20 {
+			readers.Go(func() {
+				if !cache.Refresh(ctx) || applied.Load().KeyByHash([32]byte(hash(10+n))) == nil {
+					t.Errorf("the cache lacks key %d after a refresh", n)
+				}
+			})
+		}
+		readers.Wait()
 	}
 }
 

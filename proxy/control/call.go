@@ -221,5 +221,5 @@ func (c *call) transact(f func() error) error {
 func (c *call) catchUp() {
 	ctx, cancel := context.WithTimeout(c.ctx, catchUpTimeout)
 	defer cancel()
-	c.api.opts.Cache.CatchUp(ctx, time.Now())
+	c.api.opts.Cache.Refresh(ctx)
 }
