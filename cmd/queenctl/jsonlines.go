@@ -11,6 +11,7 @@ import (
 	"iter"
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -38,7 +39,7 @@ type messageFormat struct {
 func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, error] {
 	return func(yield func(inputMessage, error) bool) {
 		scanner := bufio.NewScanner(asUTF8(r))
-		scanner.Buffer(nil, maxLineBytes)
+		scanner.Buffer(make([]byte, 64<<10), maxLineBytes)
 		line := 1
 		for ; scanner.Scan(); line++ {
 			text := bytes.Trim(scanner.Bytes(), " \t\r\ufeff") // concatenated files each bring a byte order mark
@@ -91,10 +92,10 @@ func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
 		return item, errors.New("not UTF-8 text")
 	}
-	var payload json.RawMessage
-	if err := json.Unmarshal(text, &payload); err != nil {
-		return item, fmt.Errorf("invalid JSON: %w", err)
+	if !json.Valid(text) {
+		return item, fmt.Errorf("invalid JSON: %w", json.Unmarshal(text, new(json.RawMessage)))
 	}
+	payload := json.RawMessage(bytes.Clone(text))
 	item = f.defaults
 	if f.envelope {
 		var m tailMessage
@@ -128,24 +129,26 @@ func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 // bytePosition counts from the start of a request, which means nothing in a line.
 var bytePosition = regexp.MustCompile(` at position \d+| of item 0|items\[0\]:? ?`)
 
-// checkItem applies the server's own rules for a pushed message, except those of the plan.
+// checkItem applies the server's own rules for a pushed message, except those of the plan. payload must be valid JSON.
 func checkItem(item client.Item, payload json.RawMessage) error {
-	fields := map[string]any{"queue": item.Queue, "payload": payload}
-	if item.Partition != "" {
-		fields["partition"] = item.Partition
-	}
-	if item.TransactionID != "" {
-		fields["transactionId"] = item.TransactionID
-	} else if item.DedupUntil != "" || item.Replace {
+	if item.TransactionID == "" && (item.DedupUntil != "" || item.Replace) {
 		return errors.New("--dedup-until and --replace need a transaction id: use --id or --id-field")
 	}
-	if item.Headers != nil && len(*item.Headers) > 0 {
-		fields["headers"] = *item.Headers
+	var headers client.Headers
+	if item.Headers != nil {
+		headers = *item.Headers
 	}
-	body, err := json.Marshal(map[string]any{"items": []any{fields}})
+	fields, err := json.Marshal(struct {
+		Queue         string         `json:"queue"`
+		Partition     string         `json:"partition,omitempty"`
+		TransactionID string         `json:"transactionId,omitempty"`
+		Headers       client.Headers `json:"headers,omitempty"`
+	}{item.Queue, item.Partition, item.TransactionID, headers})
 	if err != nil {
 		return err
 	}
+	openItem := fields[:len(fields)-1]
+	body := slices.Concat([]byte(`{"items":[`), openItem, []byte(`,"payload":`), payload, []byte(`}]}`))
 	if err := wire.ScanPush(body, func(int, wire.PushItem) error { return nil }); err != nil {
 		return errors.New(bytePosition.ReplaceAllString(wire.AsError(err).Detail, ""))
 	}

@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -47,6 +48,8 @@ type app struct {
 	keyFile     *keyFile // nil until a command needs it
 	targetNote  sync.Once
 	stopWaiting <-chan struct{} // if set, closing it ends the waits for rate limits
+
+	messageRateWaits atomic.Int64 // how often a request has waited for a message rate
 }
 
 // run executes a command line and returns the exit status.

@@ -8,7 +8,6 @@ import (
 	"iter"
 	"net/http"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,9 +16,9 @@ import (
 )
 
 const (
-	maxBatchBytes = 1 << 20
-	// batchLinger is how long a partial batch waits for more lines from a slow pipe.
-	batchLinger = 100 * time.Millisecond
+	// firstBatchSize is within the batch size and the burst of every built-in plan.
+	firstBatchSize   = 100
+	defaultBatchSize = 2000
 )
 
 // pusher sends messages in order, one batch at a time.
@@ -28,7 +27,8 @@ type pusher struct {
 	client    *client.Client
 	format    messageFormat
 	files     []string
-	batchSize int
+	batchSize int // the upper limit; see nextBatchSize
+	burst     int // the messages of the latest batches that were accepted without a pause
 	spool     bool
 	noSpool   bool
 	nextLine  int // every message before this line of the current file is stored
@@ -44,7 +44,7 @@ type pushTotals struct {
 func (t pushTotals) sum() int64 { return t.Queued + t.Buffered + t.Duplicate }
 
 func (a *app) pushCommand() *cobra.Command {
-	p := &pusher{app: a, batchSize: 100, nextLine: 1}
+	p := &pusher{app: a, batchSize: defaultBatchSize, nextLine: 1}
 	cmd := command(a.data, "push QUEUE [JSON]", "Push one message, or JSON Lines from a file or standard input", p.run, a.queueNames())
 	cmd.Example = `  queenctl push orders '{"id": 1}' --partition customer-7
   queenctl push reminders '{"cart": 42}' --delay 30m --id cart-42
@@ -63,7 +63,7 @@ func (a *app) pushCommand() *cobra.Command {
 	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, headers, partition and transactionId, as 'tail --json' prints")
 	f.BoolVar(&p.spool, "spool", false, "buffer during a database outage even if the queue is ordered, which can change the order")
 	f.BoolVar(&p.noSpool, "no-spool", false, "never buffer during a database outage, even if the queue is unordered")
-	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 100)")
+	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 2000)")
 	f.Var(parsed(&p.nextLine, parsePositive), "from-line", "start at this `line` of the first file")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("delay", "at")
@@ -176,56 +176,43 @@ func (p *pusher) validate(input io.Reader, firstLine int) (total int64, err erro
 
 // stream sends batches until the input ends or fails. The caller must cancel ctx afterwards to release the reader.
 func (p *pusher) stream(ctx context.Context, input iter.Seq2[inputMessage, error], bar progress) error {
-	messages := make(chan inputMessage)
+	messages := newReadAhead()
 	var readErr error // set before messages is closed
 	go func() {
-		defer close(messages)
+		defer close(messages.lines)
 		for m, err := range input {
 			if readErr = err; err != nil {
 				return
 			}
-			select {
-			case messages <- m:
-			case <-ctx.Done():
+			if !messages.add(ctx, m) {
 				return
 			}
 		}
 	}()
 	for {
-		batch := p.nextBatch(ctx, messages)
+		size := p.nextBatchSize()
+		batch := messages.nextBatch(ctx, size)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if len(batch) == 0 {
 			return readErr
 		}
+		waits := p.app.messageRateWaits.Load()
 		if err := p.send(ctx, batch); err != nil {
 			return err
+		}
+		p.burst += len(batch)
+		if len(batch) < min(size, firstBatchSize) || p.app.messageRateWaits.Load() != waits {
+			p.burst = 0
 		}
 		bar.set(p.totals.sum())
 	}
 }
 
-func (p *pusher) nextBatch(ctx context.Context, messages <-chan inputMessage) (batch []inputMessage) {
-	var linger <-chan time.Time
-	for size := 0; len(batch) < p.batchSize && size < maxBatchBytes; {
-		select {
-		case m, ok := <-messages:
-			if !ok {
-				return batch
-			}
-			if linger == nil {
-				linger = time.After(batchLinger)
-			}
-			batch, size = append(batch, m), size+m.size
-		case <-linger:
-			return batch
-		case <-ctx.Done():
-			return nil
-		}
-	}
-	return batch
-}
+// nextBatchSize returns half as many messages as the server has just accepted without a pause, which its burst must therefore
+// hold. Starting large and shrinking would instead show up as refusals of a cluster that is within its plan.
+func (p *pusher) nextBatchSize() int { return min(max(p.burst/2, firstBatchSize), p.batchSize) }
 
 // send pushes messages. It halves the batch size when the server rejects a whole batch as too large or invalid, which
 // either fits the plan or isolates the offending line. When ctx ends, the request in flight still finishes, so that
