@@ -37,6 +37,32 @@ func TestClearQueueOverHTTP(t *testing.T) {
 	w.do("DELETE", "/api/v1/queues/nowhere/clear", "").want(t, 404)
 }
 
+func TestQueueOptionsAreListedInPages(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	for _, name := range []string{"b", "a", "B"} {
+		w.do("POST", "/api/v1/configure", `{"queue":"`+name+`","options":{"task":"of `+name+`"}}`).want(t, 200)
+	}
+	for query, want := range map[string][]any{
+		"": {nil, "B", "a", "b"}, "?limit=2": {"a", "B", "a"}, "?limit=1&after=a": {nil, "b"}, "?after=b": {nil},
+	} {
+		page := object(t, w.do("GET", "/api/v1/resources/queue-options"+query, "").want(t, 200))
+		got := []any{page["nextAfter"]}
+		for _, entry := range page["queues"].([]any) {
+			q := entry.(map[string]any)
+			got = append(got, q["name"])
+			detail := object(t, w.do("GET", "/api/v1/resources/queues/"+q["name"].(string), "").want(t, 200))
+			if d := cmp.Diff(detail["options"], q["options"]); d != "" {
+				t.Error(d)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got nextAfter and the names %v, want %v", query, got, want)
+		}
+	}
+	w.do("GET", "/api/v1/resources/queue-options?limit=0", "").want(t, 400)
+}
+
 // keys returns the names of an object in order.
 func keys(o any) (names []string) {
 	for k := range o.(map[string]any) {

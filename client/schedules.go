@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"strconv"
@@ -62,7 +63,20 @@ func (c *Client) DeleteSchedule(ctx context.Context, name string) (bool, error) 
 // ListSchedules lists, without payloads, up to limit schedules (0: 100) whose names sort after after. next is the after of
 // the following page, or "" on the last.
 func (c *Client) ListSchedules(ctx context.Context, after string, limit int) (schedules []wire.Schedule, next string, err error) {
-	query := url.Values{}
+	return c.listSchedules(ctx, url.Values{}, after, limit)
+}
+
+// ListSchedulesWithPayloads is [Client.ListSchedules] with payloads, of which a page has at most 1 MiB. If a schedule has neither
+// Payload nor PayloadWithheld, read it with [Client.GetSchedule].
+func (c *Client) ListSchedulesWithPayloads(ctx context.Context, after string, limit int) (_ []wire.Schedule, next string, _ error) {
+	schedules, next, err := c.listSchedules(ctx, url.Values{"payloads": {"true"}}, after, limit)
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.InvalidRequest { // a gateway of 0.10.0
+		return c.ListSchedules(ctx, after, limit)
+	}
+	return schedules, next, err
+}
+
+func (c *Client) listSchedules(ctx context.Context, query url.Values, after string, limit int) (_ []wire.Schedule, next string, err error) {
 	if after != "" {
 		query.Set("after", after)
 	}

@@ -70,7 +70,7 @@ func (g *Gateway) callSchedules(ex *exchange, body []byte) (any, error) {
 		}
 		return saved, err
 	case wire.OpGetSchedule:
-		return s.Get(cluster, name, ex.hasScopedToken() || auth.SeesPayloads(g.cache.Snapshot(), &ex.principal, ex.cluster))
+		return s.Get(cluster, name, g.seesSchedulePayloads(ex))
 	case wire.OpPauseSchedule, wire.OpResumeSchedule:
 		return s.SetPaused(cluster, name, op == wire.OpPauseSchedule)
 	case wire.OpRunSchedule:
@@ -79,12 +79,25 @@ func (g *Gateway) callSchedules(ex *exchange, body []byte) (any, error) {
 		deleted, err := s.Delete(cluster, name)
 		return map[string]bool{"deleted": deleted}, err
 	}
-	q := wire.ParseExactArgs(ex.query, "after", "limit")
-	after, limit := q.Name("after"), q.Limit(100, 1000)
+	return g.listSchedules(ex)
+}
+
+func (g *Gateway) seesSchedulePayloads(ex *exchange) bool {
+	return ex.hasScopedToken() || auth.SeesPayloads(g.cache.Snapshot(), &ex.principal, ex.cluster)
+}
+
+func (g *Gateway) listSchedules(ex *exchange) (wire.SchedulePage, error) {
+	q := wire.ParseExactArgs(ex.query, "after", "limit", "payloads")
+	after, limit, wantsPayloads := q.Name("after"), q.Limit(100, 1000), q.Bool("payloads", false)
 	if err := q.Err(); err != nil {
-		return nil, err
+		return wire.SchedulePage{}, err
 	}
-	return s.List(cluster, after, limit)
+	withheld := wantsPayloads && !g.seesSchedulePayloads(ex)
+	page, err := g.schedules.List(ex.cluster.ID, after, limit, wantsPayloads && !withheld)
+	for i := range page.Schedules {
+		page.Schedules[i].PayloadWithheld = withheld
+	}
+	return page, err
 }
 
 const (

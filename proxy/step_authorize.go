@@ -81,7 +81,8 @@ func (ex *exchange) checkBodyRole(cache Cache, class wire.Class) *wire.Error {
 
 // configurationReads are the routes that queenctl diff and export call. None returns a message's payload, headers or error.
 var configurationReads = []wire.Op{
-	wire.OpListQueues, wire.OpGetQueue, wire.OpBlockedOptions, wire.OpPreviewRetention, wire.OpListSchedules, wire.OpGetSchedule,
+	wire.OpListQueues, wire.OpListQueueOptions, wire.OpGetQueue, wire.OpBlockedOptions, wire.OpPreviewRetention,
+	wire.OpListSchedules, wire.OpGetSchedule,
 }
 
 // scopeRoutes lists all routes that an operator's token with a scope may call. It lists routes instead of classes, so that a

@@ -74,6 +74,7 @@ var (
 	ofTime          = append([]queryParam{{name: "queue", kind: "string"}}, fromTo...)
 	listed          = []queryParam{{name: "namespace", kind: "string"}, {name: "task", kind: "string"}, {name: "limit", kind: "integer"}, {name: "offset", kind: "integer"}}
 	optionalPage    = []queryParam{{name: "limit", kind: "integer"}, {name: "offset", kind: "integer"}}
+	pageByName      = []queryParam{{name: "after", kind: "string"}, {name: "limit", kind: "integer", def: 100}}
 	previewParam    = queryParam{name: "preview", kind: "integer", most: MaxPreviewBytes}
 	popResponses    = []response{{200, "messages", "PopAnswer"}, {204, "no messages; with X-Queen-Degraded: the cell is unavailable, and X-Queen-Degraded-Reason says why", ""}}
 	healthResponses = func(schema string) []response {

@@ -150,6 +150,7 @@ const (
 
 	OpBlockedOptions
 	OpReleaseLostPops
+	OpListQueueOptions
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.
@@ -190,6 +191,13 @@ var queueRoutes = []routeSpec{
 	{
 		Route: Route{"GET", "/api/v1/resources/queues", OpListQueues, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "list the queues"},
 		flow:  FlowRead, id: "listQueues", tag: "queues", query: listed, responses: returns("QueueList"),
+	},
+	{
+		Route: Route{
+			"GET", "/api/v1/resources/queue-options", OpListQueueOptions, ClassRead, CostRequest, AccessReadOnly, true, ByTenant,
+			"list the options of the queues",
+		},
+		flow: FlowRead, id: "listQueueOptions", tag: "queues", query: pageByName, responses: returns("QueueOptionsPage"),
 	},
 	{
 		Route: Route{"GET", "/api/v1/resources/queues/:queue", OpGetQueue, ClassRead, CostRequest, AccessReadOnly, true, ByQueue, "one queue with its options and partitions"},

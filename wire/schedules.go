@@ -19,7 +19,7 @@ var scheduleRoutes = []routeSpec{
 	{
 		Route: Route{"GET", "/api/v1/schedules", OpListSchedules, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "list the schedules"},
 		flow:  FlowRead, id: "listSchedules", tag: scheduleTag, responses: returns("SchedulePage"),
-		query: []queryParam{{name: "after", kind: "string"}, {name: "limit", kind: "integer", def: 100}},
+		query: append([]queryParam{{name: "payloads", kind: "boolean", def: false}}, pageByName...),
 	},
 	{
 		Route: Route{"GET", "/api/v1/schedules/:name", OpGetSchedule, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "read a schedule with its payload"},
@@ -67,7 +67,7 @@ type Schedule struct {
 	NextTimes  []time.Time     `json:"nextTimes"`  // the next three ticks; empty while paused
 	LastResult *ScheduleResult `json:"lastResult"` // nil before the first tick
 
-	// Only GET /api/v1/schedules/{name} sets one of these.
+	// Only GET /api/v1/schedules/{name}, and the list with payloads=true, set one of these.
 	Payload         json.RawMessage `json:"data,omitempty"`
 	PayloadWithheld bool            `json:"payloadWithheld,omitempty"`
 }

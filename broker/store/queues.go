@@ -75,6 +75,21 @@ func (s *Store) LookupQueue(ctx context.Context, tenant uuid.UUID, queue string)
 	return q, nil
 }
 
+// Index: queues (tenant_id, name).
+var queuesAfter = statement(`SELECT ` + queueColumns + ` FROM queen.queues q
+WHERE q.tenant_id = $1 AND q.name > $2 ORDER BY q.name LIMIT $3`)
+
+// QueuesAfter returns up to limit queues whose names sort after after. One read, no lock. It reads no partition.
+func (s *Store) QueuesAfter(ctx context.Context, tenant uuid.UUID, after string, limit int) (page []Queue, err error) {
+	err = s.query(ctx, "list queue options", queuesAfter, []any{tenant, after, limit}, func(rows pgx.Rows) error {
+		var q Queue
+		err := rows.Scan(q.fields()...)
+		page = append(page, q)
+		return err
+	})
+	return page, err
+}
+
 var wakeWaitingGroups = statement(`SELECT queen.wake_waiting_groups($1)`)
 
 // Configure creates the queue with its Default partition, or rewrites its options, and returns the result.

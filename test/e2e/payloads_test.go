@@ -61,6 +61,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 		wire.OpListJobs:             {"?queue=q&consumerGroup=__QUEUE_MODE__", "?queue=q&state=dead&preview=200"},
 		wire.OpListDeadLetters:      {"", "?preview=200"},
 		wire.OpDeadLetterSignatures: {"?queue=q"},
+		wire.OpListSchedules:        {"", "?payloads=true"},
 		wire.OpSearchMessages:       {"?q=t-0", "?q=secret"},
 	}
 
@@ -100,7 +101,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 	}
 	want := []wire.Op{
 		wire.OpListMessages, wire.OpGetMessage, wire.OpGetMessageAt, wire.OpSearchMessages, wire.OpListDeadLetters, wire.OpTracesByName, wire.OpTracesOfMessage,
-		wire.OpGetSchedule, wire.OpListJobs,
+		wire.OpGetSchedule, wire.OpListSchedules, wire.OpListJobs,
 	}
 	maps.DeleteFunc(shows, func(_ wire.Op, shown bool) bool { return !shown })
 	if found := slices.Sorted(maps.Keys(shows)); !slices.Equal(found, slices.Sorted(slices.Values(want))) {

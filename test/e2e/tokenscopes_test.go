@@ -32,7 +32,10 @@ func TestScopedTokensAllowOnlyConfigurationRoutes(t *testing.T) {
 	app.want(200, "PUT /api/v1/schedules/orders", nightlySchedule)
 
 	direct, parameter := cluster{system: op.system, client: http.DefaultClient}, regexp.MustCompile(`[:*]\w+`)
-	reads := []wire.Op{wire.OpListQueues, wire.OpGetQueue, wire.OpBlockedOptions, wire.OpPreviewRetention, wire.OpListSchedules, wire.OpGetSchedule}
+	reads := []wire.Op{
+		wire.OpListQueues, wire.OpListQueueOptions, wire.OpGetQueue, wire.OpBlockedOptions, wire.OpPreviewRetention,
+		wire.OpListSchedules, wire.OpGetSchedule,
+	}
 	bodies := map[wire.Op]any{wire.OpConfigure: `{"queue": "orders"}`, wire.OpPutSchedule: nightlySchedule}
 	for scope, allowed := range map[string][]wire.Op{
 		"configuration:read": reads,

@@ -301,7 +301,7 @@ func TestConcurrentRequestsCannotExceedTheLimit(t *testing.T) {
 		})
 	}
 	putting.Wait()
-	page, err := w.List(c.ID, "", 100)
+	page, err := w.List(c.ID, "", 100, false)
 	if err != nil || len(page.Schedules) != 5 {
 		t.Fatalf("got %d schedules, %v", len(page.Schedules), err)
 	}

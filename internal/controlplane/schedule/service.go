@@ -235,20 +235,6 @@ func (s *Service) RunNow(g Gateway, c *plans.Cluster, name string) (wire.Schedul
 	return wire.ScheduleRun{Queue: found.Queue, Partition: found.Partition, TransactionID: id}, nil
 }
 
-// List returns up to limit schedules whose names sort after after, without payloads.
-func (s *Service) List(cluster uuid.UUID, after string, limit int) (page wire.SchedulePage, _ error) {
-	err := s.inTurn(cluster, wire.OutcomeNone, func(ctx context.Context) (err error) {
-		rows, _ := s.pool.Query(ctx, "SELECT "+shownColumns+" FROM queengate.schedules WHERE cluster_id = $1 AND name > $2 ORDER BY name LIMIT $3",
-			cluster, after, limit+1) // CollectRows reports the error
-		page.Schedules, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (wire.Schedule, error) { return scanSchedule(row) })
-		return err
-	})
-	if len(page.Schedules) > limit {
-		page.Schedules, page.NextAfter = page.Schedules[:limit], &page.Schedules[limit-1].Name
-	}
-	return page, err
-}
-
 // Delete reports whether the schedule existed.
 func (s *Service) Delete(cluster uuid.UUID, name string) (deleted bool, _ error) {
 	err := s.inTurn(cluster, wire.OutcomeUnknown, func(ctx context.Context) error {

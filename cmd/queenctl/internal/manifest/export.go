@@ -155,19 +155,6 @@ func (x *exporter) contents(ctx context.Context, cluster string, t terms) (_ val
 	return contents, t.exceededBy(queues, len(schedules)), nil
 }
 
-func loadQueues(ctx context.Context, api *client.Client) (map[string]wire.QueueOptions, error) {
-	names, err := queueNames(ctx, api)
-	queues := map[string]wire.QueueOptions{}
-	for _, name := range names {
-		if q, err := api.Queue(ctx, name); err == nil {
-			queues[name] = InEffect(q.Options)
-		} else if status(err) != http.StatusNotFound { // unless it was deleted meanwhile
-			return nil, err
-		}
-	}
-	return queues, err
-}
-
 func (x *exporter) queues(queues map[string]wire.QueueOptions, t terms) (objects []object) {
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
 		o := queues[name]
@@ -186,9 +173,12 @@ func (x *exporter) queues(queues map[string]wire.QueueOptions, t terms) (objects
 var errWithheld = errors.New("the API key needs the scope read:payload or consume")
 
 func (x *exporter) schedules(ctx context.Context, api *client.Client) (objects []object, _ error) {
-	names, err := scheduleNames(ctx, api)
-	for _, name := range names {
-		schedule, err := api.GetSchedule(ctx, name)
+	schedules, err := loadSchedules(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(schedules)) {
+		schedule, err := withPayload(ctx, api, schedules[name])
 		switch {
 		case status(err) == http.StatusNotFound:
 			continue
@@ -200,7 +190,7 @@ func (x *exporter) schedules(ctx context.Context, api *client.Client) (objects [
 		v := scheduleValues(schedule)
 		objects = append(objects, scheduleKind.object(name, x.values(v, scheduleDefaults())))
 	}
-	return objects, err
+	return objects, nil
 }
 
 func (x *exporter) keys(ctx context.Context, cluster string) (objects []object, _ error) {

@@ -71,9 +71,19 @@ func (d duration) MarshalYAML() (any, error) {
 	return &yaml.Node{Kind: yaml.ScalarNode, Value: d.String()}, nil
 }
 
-// of returns the option's value. The fields of wire.QueueOptions have the API's names, apart from case.
+// optionFields has the index of each option in wire.QueueOptions, whose fields have the API's names, apart from case.
+var optionFields = func() map[string][]int {
+	indexes := map[string][]int{}
+	for _, o := range queueOptions {
+		f, _ := reflect.TypeFor[wire.QueueOptions]().FieldByNameFunc(func(name string) bool { return strings.EqualFold(name, o.name) })
+		indexes[o.name] = f.Index
+	}
+	return indexes
+}()
+
+// of returns the option's value.
 func (o queueOption) of(options wire.QueueOptions) any {
-	v := reflect.ValueOf(options).FieldByNameFunc(func(name string) bool { return strings.EqualFold(name, o.name) })
+	v := reflect.ValueOf(options).FieldByIndex(optionFields[o.name])
 	if o.unit != 0 {
 		return duration{v.Int(), o.unit}
 	}

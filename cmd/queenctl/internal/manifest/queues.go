@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,25 +13,26 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func queueNames(ctx context.Context, api *client.Client) (names []string, _ error) {
-	queues, err := api.Queues(ctx)
-	for _, q := range queues {
-		names = append(names, q.Name)
+func loadQueues(ctx context.Context, api *client.Client) (map[string]wire.QueueOptions, error) {
+	queues, err := api.AllQueueOptions(ctx)
+	for name, options := range queues {
+		queues[name] = InEffect(options)
 	}
-	return sortedSet(names), err
+	return queues, err
 }
 
 func (d *differ) diffQueues(ctx context.Context, api *client.Client, c *clusterSpec, t terms) (err error) {
-	var existing []string
+	var stored map[string]wire.QueueOptions
 	if c.lists(queueKind) && !t.isNew {
-		if existing, err = queueNames(ctx, api); err != nil {
+		if stored, err = loadQueues(ctx, api); err != nil {
 			return trouble(c.wrap("queues", err))
 		}
 	}
+	existing := slices.Collect(maps.Keys(stored))
 	d.reportUnlisted(c, queueKind, unlisted(existing, c.contents[queueKind]))
 	refused := overLimit(c, queueKind, existing, t)
 	for _, e := range c.contents[queueKind] {
-		if err := d.diffQueue(ctx, api, c, e, t, refused[e]); err != nil {
+		if err := d.diffQueue(ctx, api, c, e, stored, t, refused[e]); err != nil {
 			return err
 		}
 	}
@@ -39,16 +40,14 @@ func (d *differ) diffQueues(ctx context.Context, api *client.Client, c *clusterS
 }
 
 // diffQueue blocks the queue's change if refusal is set.
-func (d *differ) diffQueue(ctx context.Context, api *client.Client, c *clusterSpec, e *entry, t terms, refusal error) error {
+func (d *differ) diffQueue(
+	ctx context.Context, api *client.Client, c *clusterSpec, e *entry, stored map[string]wire.QueueOptions, t terms, refusal error,
+) error {
 	var current values
 	before := wire.DefaultOptions()
-	if !t.isNew {
-		if q, err := api.Queue(ctx, e.name); err == nil {
-			before = InEffect(q.Options)
-			current = queueValues(before)
-		} else if status(err) != http.StatusNotFound {
-			return trouble(e.wrap("", err))
-		}
+	if options, exists := stored[e.name]; exists {
+		before = options
+		current = queueValues(before)
 	}
 	change, changed := d.compareQueue(e, before, current, t)
 	if change == nil {

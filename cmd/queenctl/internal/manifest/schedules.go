@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -52,32 +53,42 @@ func scheduleValues(s wire.Schedule) values {
 	return v
 }
 
-func scheduleNames(ctx context.Context, api *client.Client) (names []string, _ error) {
+func loadSchedules(ctx context.Context, api *client.Client) (map[string]wire.Schedule, error) {
+	schedules := map[string]wire.Schedule{}
 	for after := ""; ; {
-		page, next, err := api.ListSchedules(ctx, after, pageSize)
+		page, next, err := api.ListSchedulesWithPayloads(ctx, after, pageSize)
 		for _, s := range page {
-			names = append(names, s.Name)
+			schedules[s.Name] = s
 		}
 		if after = next; err != nil || next == "" {
-			return names, err
+			return schedules, err
 		}
 	}
 }
 
+// withPayload reads a schedule again if the list lacks its payload. That returns the payload, or the reason why it is missing.
+func withPayload(ctx context.Context, api *client.Client, s wire.Schedule) (wire.Schedule, error) {
+	if s.Payload != nil || s.PayloadWithheld {
+		return s, nil
+	}
+	return api.GetSchedule(ctx, s.Name)
+}
+
 func (d *differ) diffSchedules(ctx context.Context, api *client.Client, c *clusterSpec, t terms) (err error) {
-	var existing []string
+	var stored map[string]wire.Schedule
 	if c.lists(scheduleKind) && !t.isNew {
-		if existing, err = scheduleNames(ctx, api); err != nil {
+		if stored, err = loadSchedules(ctx, api); err != nil {
 			return trouble(c.wrap("schedules", err))
 		}
 	}
+	existing := slices.Collect(maps.Keys(stored))
 	d.reportUnlisted(c, scheduleKind, unlisted(existing, c.contents[scheduleKind]))
 	refused := overLimit(c, scheduleKind, existing, t)
 	for _, e := range c.contents[scheduleKind] {
 		if queue := e.values.text("queue"); slices.Contains(c.blockedQueues, queue) { // its first tick would create it with default options
 			refused[e] = trouble(e.errorf("queue", "%s cannot be created", queue))
 		}
-		if err := d.diffSchedule(ctx, api, e, slices.Contains(existing, e.name), refused[e]); err != nil {
+		if err := d.diffSchedule(ctx, api, e, stored, refused[e]); err != nil {
 			return err
 		}
 	}
@@ -85,10 +96,11 @@ func (d *differ) diffSchedules(ctx context.Context, api *client.Client, c *clust
 }
 
 // diffSchedule blocks the schedule's change if refusal is set.
-func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry, exists bool, refusal error) error {
+func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry, stored map[string]wire.Schedule, refusal error) error {
 	var current values
+	listed, exists := stored[e.name]
 	if exists {
-		s, err := api.GetSchedule(ctx, e.name)
+		s, err := withPayload(ctx, api, listed)
 		if err != nil {
 			return trouble(e.wrap("", err))
 		}
