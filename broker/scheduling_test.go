@@ -222,7 +222,7 @@ func TestAWaitingFetchHoldsNoTurnAndRereadsOnlyWhatChanged(t *testing.T) {
 	}
 }
 
-// slowOverview makes the overview slow enough to be reused for 20 seconds.
+// slowOverview makes the overview slow enough to be reused for 30 seconds.
 type slowOverview struct{ *store.Store }
 
 func (s slowOverview) Overview(ctx context.Context, tenant uuid.UUID) (store.Overview, error) {

@@ -26,8 +26,8 @@ const (
 	largeTenant = 5000
 	// slowResponse is the computing time from which a response is kept: 3% of a core if it is polled every second.
 	slowResponse = 30 * time.Millisecond
-	// reuseFactor times its computing time is how long a response is used, so a poller costs about 5% of a core.
-	reuseFactor = 20
+	// reuseFactor times its computing time is how long a response is used, so a poller costs about 3% of a core too.
+	reuseFactor = 30
 	maxReuse    = time.Minute
 	// backgroundResponse is the computing time from which no request waits for a kept response to be replaced.
 	backgroundResponse = 250 * time.Millisecond
@@ -58,6 +58,14 @@ type Cache struct {
 	running context.Context // of Run; nil before and after
 	tenants map[uuid.UUID]map[string]*entry
 	budget  *fair.Budget[uuid.UUID]
+
+	computations map[*computation]struct{} // those under way
+}
+
+// computation is the work on one response.
+type computation struct {
+	tenant   uuid.UUID
+	outdated bool // Forget was called meanwhile, so the response may lack that change
 }
 
 // entry is the response for one request URI.
@@ -72,7 +80,10 @@ type entry struct {
 
 // New returns an empty cache.
 func New(db Store, log *slog.Logger) *Cache {
-	return &Cache{db: db, log: log, tenants: map[uuid.UUID]map[string]*entry{}, budget: fair.NewBudget[uuid.UUID](maxBytes)}
+	return &Cache{
+		db: db, log: log, tenants: map[uuid.UUID]map[string]*entry{}, budget: fair.NewBudget[uuid.UUID](maxBytes),
+		computations: map[*computation]struct{}{},
+	}
 }
 
 // Run lets the cache replace responses in the background until ctx ends. ctx must come from dbwork.Connections.Attach.
@@ -110,12 +121,25 @@ func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) error {
 		reply(x, old)
 		return nil
 	}
-	e, err := c.compute(x, handle)
+	return c.renew(x, handle, uri, old)
+}
+
+// renew runs handle, and replaces old with its response. It only drops old if that response is not worth keeping.
+func (c *Cache) renew(x *httpapi.Exchange, handle httpapi.Handler, uri string, old *entry) (err error) {
+	work := &computation{tenant: x.Caller.Tenant}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if e != nil || c.tenants[tenant][uri] == old {
-		c.replaceLocked(tenant, uri, e)
-	}
+	c.computations[work] = struct{}{}
+	c.mu.Unlock()
+	var e *entry
+	defer func() { // also after a panic
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.computations, work)
+		if !work.outdated && (e != nil || c.tenants[work.tenant][uri] == old) {
+			c.replaceLocked(work.tenant, uri, e)
+		}
+	}()
+	e, err = c.compute(x, handle)
 	return err
 }
 
@@ -130,31 +154,30 @@ func (c *Cache) startRefresh(request *httpapi.Exchange, handle httpapi.Handler, 
 	x := request.CopyForBackground(running)
 	c.refreshes.Go(func() {
 		defer x.DiscardResponse()
-		e, err := c.computeInBackground(x, handle)
-		if err != nil && running.Err() == nil {
-			c.log.Warn("cannot refresh statistics; the next request will compute them", "request_id", x.RequestID, "err", err)
+		err := c.renewInBackground(x, handle, uri, old)
+		if err == nil {
+			return
 		}
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if c.tenants[x.Caller.Tenant][uri] == old { // or else e may predate a Forget
-			c.replaceLocked(x.Caller.Tenant, uri, e)
+		c.remove(x.Caller.Tenant, uri, old)
+		if running.Err() == nil {
+			c.log.Warn("cannot refresh statistics; the next request will compute them", "request_id", x.RequestID, "err", err)
 		}
 	})
 	return true
 }
 
-// computeInBackground is compute without a request that has a turn or recovers from a panic.
-func (c *Cache) computeInBackground(x *httpapi.Exchange, handle httpapi.Handler) (_ *entry, err error) {
+// renewInBackground is renew without a request that has a turn or recovers from a panic.
+func (c *Cache) renewInBackground(x *httpapi.Exchange, handle httpapi.Handler, uri string, old *entry) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
 	if err := x.TakeTurn(); err != nil {
-		return nil, err
+		return err
 	}
 	defer x.EndTurn()
-	return c.compute(x, handle)
+	return c.renew(x, handle, uri, old)
 }
 
 // compute runs handle and returns its response if that is worth keeping.
@@ -179,6 +202,11 @@ func (c *Cache) Forget(tenant uuid.UUID) {
 	defer c.mu.Unlock()
 	for uri := range c.tenants[tenant] {
 		c.removeLocked(tenant, uri)
+	}
+	for work := range c.computations {
+		if work.tenant == tenant {
+			work.outdated = true
+		}
 	}
 }
 

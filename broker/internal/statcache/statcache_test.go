@@ -66,6 +66,7 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 
 		// A response that was being computed during a change is not kept.
 		expect(maxReuse, "2", 0)
+		synctest.Wait()
 		c.Forget(uuid.Nil)
 		expect(2*cost, "4", cost)
 
@@ -76,6 +77,62 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 			t.Errorf("the log is %q", log.String())
 		}
 	})
+}
+
+// poller returns a function that requests the overview and returns the response of handle, or a reused one.
+func poller(t *testing.T, c *Cache, handle httpapi.Handler) func() string {
+	resources := &httpapi.Resources{
+		Requests: fair.NewScheduler(fair.LimitsFor(16, 2), new(fair.Weights[uuid.UUID]).Of), Database: t.Context(),
+	}
+	route, _, _ := wire.Match("GET", []byte("/api/v1/resources/overview"))
+	return func() string {
+		x := httpapi.NewExchange(&fasthttp.RequestCtx{}, resources)
+		x.Route = route
+		if err := c.Serve(x, handle); err != nil {
+			t.Error(err)
+		}
+		return string(x.Ctx.Response.Body())
+	}
+}
+
+func TestAResponseThatARequestComputedDuringAChangeIsNotReused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := New(largeTenants{}, slog.New(slog.DiscardHandler))
+		changed := []uuid.UUID{uuid.Nil, uuid.New()} // the poller's tenant, and then another
+		computed := 0
+		poll := poller(t, c, func(x *httpapi.Exchange) error {
+			time.Sleep(time.Second)
+			c.Forget(changed[computed%2])
+			computed++
+			return x.JSON(computed)
+		})
+		if got := poll() + poll() + poll(); got != "122" {
+			t.Errorf("got the responses %s, want 122", got)
+		}
+	})
+}
+
+func TestPollingEverySecondComputesForAThirtiethOfTheTime(t *testing.T) {
+	t.Parallel()
+	for _, cost := range []time.Duration{slowResponse, 200 * time.Millisecond, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			var busy time.Duration
+			poll := poller(t, New(largeTenants{}, slog.New(slog.DiscardHandler)), func(x *httpapi.Exchange) error {
+				time.Sleep(cost)
+				busy += cost
+				return x.JSON(1)
+			})
+			began := time.Now()
+			for range 3600 {
+				poll()
+				time.Sleep(time.Second)
+			}
+			if share := busy.Seconds() / time.Since(began).Seconds(); share < 0.025 || share > 1.0/30 {
+				t.Errorf("a response that takes %v is computed for %.3f of the time", cost, share)
+			}
+		})
+	}
 }
 
 func TestAResponseWithErrorTextsIsNotReusedForACallerWithoutPayloads(t *testing.T) {
