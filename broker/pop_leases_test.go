@@ -194,8 +194,9 @@ func TestLeasesAreBoundedByTheResponse(t *testing.T) {
 	w.wantLeases(w.pop("q?leases=20"), 1, 10)
 
 	// Each claim reads a segment of 2 MiB, and reserves a quarter more.
-	item := `{"queue":"q","payload":"` + strings.Repeat("x", 128<<10) + `"}`
-	w.push(`{"items":[` + strings.Repeat(item+",", 15) + item + `]}`)
+	for range 7 {
+		w.push(`{"items":[{"queue":"q","payload":"` + strings.Repeat("x", 2<<20) + `"}]}`)
+	}
 	w.wantLeases(w.pop("q?batch=1&leases=20"), 6, 1)
 	w.wantMemoryReturned()
 }

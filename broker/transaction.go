@@ -335,7 +335,7 @@ func (b *Broker) encodeSegment(g *pushGroup, tenant uuid.UUID) (store.Segment, e
 		PartitionID: g.partition.ID, PartitionUID: g.partition.UID, Known: g.partition.Incarnation, Tenant: tenant,
 		Count: len(g.frames), RawBytes: raw,
 		DedupWindow: g.partition.DedupWindow, Sealed: g.partition.Encrypted,
-		Blob: segment.Encode(nil, frames), Hashes: segment.AppendHashes(nil, frames), IDRanges: dedup.Encode(frames),
+		Blob: segment.EncodeSplit(nil, frames), Hashes: segment.AppendHashes(nil, frames), IDRanges: dedup.Encode(frames),
 	}, nil
 }
 

@@ -123,6 +123,20 @@ func (db *fakeDB) push(segs []store.Segment, wait bool) ([]store.PushVerdict, er
 	return vs, nil
 }
 
+// decodeFrames decodes a segment's blob, which may be split.
+func decodeFrames(s store.Segment) (frames []segment.Frame, _ error) {
+	for _, blob := range segment.Segments(s.Blob, s.Count) {
+		r, err := segment.Open(blob)
+		if err != nil {
+			return nil, err
+		}
+		for i := range r.Len() {
+			frames = append(frames, r.Frame(i))
+		}
+	}
+	return frames, nil
+}
+
 // check verifies a segment against the committer's guarantees.
 func (db *fakeDB) check(s store.Segment) offered {
 	if db.flying[s.PartitionID] {
@@ -130,14 +144,13 @@ func (db *fakeDB) check(s store.Segment) offered {
 	}
 	db.flying[s.PartitionID] = true
 	o := offered{partition: s.PartitionID, verified: db.counts(s.Verified)}
-	r, err := segment.Open(s.Blob)
-	if err != nil || r.Len() != s.Count || len(s.Hashes) != 16*s.Count {
+	frames, err := decodeFrames(s)
+	if err != nil || len(frames) != s.Count || len(s.Hashes) != 16*s.Count {
 		db.t.Errorf("segment of partition %d: %d frames, %d hash bytes, %v", s.PartitionID, s.Count, len(s.Hashes), err)
 		return o
 	}
 	raw, sealed := int64(0), true
-	for i := range r.Len() {
-		f := r.Frame(i)
+	for i, f := range frames {
 		sealed = sealed && f.Encrypted
 		raw += int64(f.StoredBytes())
 		if store.Hash(s.Hashes[16*i:]) != segment.HashID(f.TransactionID) {
@@ -202,14 +215,14 @@ func (db *fakeDB) verdict(s store.Segment, wait bool, ids []string) (v store.Pus
 			db.t.Errorf("partition %d: %q is stored at %d, but verified said %d (last %d)", s.PartitionID, ids[missed[0].Frame], missed[0].Offset, s.Verified.Offset, last)
 		}
 	}
-	r, err := segment.Open(s.Blob)
+	frames, err := decodeFrames(s)
 	if err != nil {
 		db.t.Errorf("%v", err)
 		return store.PushVerdict{}
 	}
-	payloads := make([]string, r.Len())
+	payloads := make([]string, len(frames))
 	for i := range payloads {
-		payloads[i] = string(r.Frame(i).Payload)
+		payloads[i] = string(frames[i].Payload)
 	}
 	base := p.add(stamp, ids, payloads)
 	return store.PushVerdict{Status: store.PushStored, Base: base, CreatedAt: stamp, LastOffset: base + int64(len(ids)) - 1}

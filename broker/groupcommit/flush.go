@@ -186,7 +186,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 			}
 		}
 		w.cuts = append(w.cuts, len(w.blob), len(w.hashes)-16*len(p.live))
-		w.blob = w.builder.Append(w.blob)
+		w.blob = w.builder.AppendSplit(w.blob)
 		rangesFrom := len(w.ranges)
 		w.ranges = w.keys.Append(w.ranges)
 		verified, matches := p.batch.verified, p.matches()

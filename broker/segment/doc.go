@@ -2,7 +2,7 @@
 //
 // Applications should not use this package; it is part of the broker.
 //
-// A segment is the unit of storage: the messages that one flush put into one partition, immutable once written. A
+// A segment is the unit of storage: consecutive messages that one commit put into one partition, immutable once written. A
 // message inside it is a frame, addressed by position: the message at offset O of a segment with base B is frame O-B.
 // What all frames share (partition, base, created_at) stands in the segment's row, so no frame repeats it, and message
 // ids are computed (MessageID) instead of stored. Only a fired timer carries its id, which was promised earlier.
@@ -32,6 +32,18 @@
 //
 // The table makes slicing free of walks. Bodies below 1 KiB, bodies that zstd cannot shrink by an eighth and those
 // that are for the most part encrypted stay raw. Unknown versions, codecs and flags are refused, never guessed at.
+//
+// # Split blobs
+//
+// Messages that exceed SplitBytes travel to the database as a split blob. It is never stored: queen.push_bundle makes a row of each
+// entry. Its integers are big endian, as SQL reads them.
+//
+//	header   0  4  'Q' 'S' 'P' 'L'
+//	         4  4  the number of entries
+//	entry    0  4  the number of frames
+//	         4  4  the sum of their StoredBytes
+//	         8  4  the length of the segment
+//	        12  …  the segment
 //
 // # Threats
 //

@@ -65,8 +65,8 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // The shared encoder is safe for concurrent EncodeAll and keeps a working set of 256 KiB per concurrent call, made
-// here and not by the first flush. The checksum is ours, so zstd's own is off; a window of 1 MiB spans any segment that
-// a flush usually builds.
+// here and not by the first flush. The checksum is ours, so zstd's own is off; a window of 1 MiB spans all but the
+// largest messages.
 var encoder = func() *zstd.Encoder {
 	e, err := zstd.NewWriter(nil,
 		zstd.WithEncoderLevel(zstd.SpeedFastest),
@@ -87,13 +87,15 @@ type Builder struct {
 	ends   []uint32
 	frames []byte
 	body   []byte
-	sealed int // bytes of encrypted payloads among frames
+	end    position
+	splits []position // where AppendSplit starts each segment after the first
 }
 
 // Reset forgets the frames added so far and keeps the buffers.
 func (b *Builder) Reset() {
 	poison.Bytes(b.frames, b.body)
-	b.ends, b.frames, b.sealed = b.ends[:0], b.frames[:0], 0
+	b.ends, b.frames, b.splits = b.ends[:0], b.frames[:0], b.splits[:0]
+	b.end = position{}
 }
 
 // Len returns the number of frames added since the last Reset.
@@ -105,6 +107,7 @@ func (b *Builder) Add(f *Frame) {
 	if len(f.TransactionID) > MaxText || len(f.TraceID) > MaxText || len(f.ProducerSub) > MaxText {
 		panic("segment: a text of the frame is longer than 65535 bytes")
 	}
+	previous := b.end
 	at, p := len(b.frames), b.frames
 	p = append(p, 0)
 	p = appendText(p, f.TransactionID)
@@ -128,7 +131,7 @@ func (b *Builder) Add(f *Frame) {
 	}
 	if f.Encrypted {
 		flags |= flagEncrypted
-		b.sealed += len(f.Payload)
+		b.end.sealed += len(f.Payload)
 	}
 	p = append(p, f.Payload...)
 	p[at] = flags
@@ -137,24 +140,29 @@ func (b *Builder) Add(f *Frame) {
 	}
 	b.frames = p
 	b.ends = append(b.ends, uint32(len(p)))
+	b.end.frames, b.end.bytes = len(b.ends), len(p)
+	b.end.stored += f.StoredBytes()
+	b.splitBeforeLast(previous)
 }
 
 // Append appends the segment of the added frames to dst and returns it. The frames stay until Reset.
-func (b *Builder) Append(dst []byte) []byte {
+func (b *Builder) Append(dst []byte) []byte { return b.appendSegment(dst, position{}, b.end) }
+
+func (b *Builder) appendSegment(dst []byte, from, to position) []byte {
 	b.body = b.body[:0]
-	for _, end := range b.ends {
-		b.body = binary.LittleEndian.AppendUint32(b.body, end)
+	for _, end := range b.ends[from.frames:to.frames] {
+		b.body = binary.LittleEndian.AppendUint32(b.body, end-uint32(from.bytes))
 	}
-	b.body = append(b.body, b.frames...)
+	b.body = append(b.body, b.frames[from.bytes:to.bytes]...)
 
 	at := len(dst)
 	dst = append(dst, 'Q', 'S', version, codecRaw)
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(b.ends)))
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(to.frames-from.frames))
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(b.body)))
 	dst = binary.LittleEndian.AppendUint32(dst, checksum(dst[at:], b.body))
 	start := len(dst)
 	// Ciphertext does not shrink: where it is most of the body, zstd would only spend time to find that out.
-	if len(b.body) >= minCompress && 2*b.sealed <= len(b.body) {
+	if len(b.body) >= minCompress && 2*(to.sealed-from.sealed) <= len(b.body) {
 		dst = encoder.EncodeAll(b.body, dst)
 		if packed := len(dst) - start; packed <= len(b.body)-len(b.body)/8 {
 			dst[at+3] = codecZstd
@@ -176,13 +184,15 @@ var builders = sync.Pool{New: func() any { return new(Builder) }}
 
 // Encode appends the segment bytes of frames to dst: header, frame offset table, frames, zstd when it pays, CRC-32C.
 // It panics where Builder.Add does. Safe for concurrent use.
-func Encode(dst []byte, frames []Frame) []byte {
+func Encode(dst []byte, frames []Frame) []byte { return encode(dst, frames, (*Builder).Append) }
+
+func encode(dst []byte, frames []Frame, appendTo func(*Builder, []byte) []byte) []byte {
 	b := builders.Get().(*Builder)
 	b.Reset()
 	for i := range frames {
 		b.Add(&frames[i])
 	}
-	dst = b.Append(dst)
+	dst = appendTo(b, dst)
 	poison.Bytes(b.frames, b.body)
 	b.Shrink(1 << 20)
 	builders.Put(b)

@@ -32,7 +32,7 @@ type Move struct {
 	Partition Partition   // where to
 	RawBytes  int64       // of the payloads
 	Verified  Watermark   // as in Segment
-	Blob      []byte      // the letters as one segment
+	Blob      []byte      // the letters, as in Segment
 	Hashes    []byte
 	IDRanges  []byte   // as in Segment
 	Sealed    bool     // every payload in Blob is encrypted

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -92,10 +93,16 @@ func leasePushed(claims []pushedClaim, incarnation pg.Incarnation, deadline int6
 		*claim.result = Claimed{
 			PartitionID: claim.segment.PartitionID, Status: ClaimTook, UID: uuid.UUID(r[1]), Name: string(r[2]),
 			After: after, Through: asInt8(r[4]), LastOffset: last, Attempt: 1, Expires: asTime(r[5]),
-			Segments: []StoredSegment{{
-				Base: after + 1, End: last, CreatedAt: asTime(r[6]), Blob: bytes.Clone(claim.segment.Blob),
-				Incarnation: incarnation,
-			}},
+		}
+		base := after + 1
+		for count, blob := range segment.Segments(claim.segment.Blob, claim.segment.Count) {
+			if base > claim.result.Through {
+				break
+			}
+			claim.result.Segments = append(claim.result.Segments, StoredSegment{
+				Base: base, End: base + int64(count) - 1, CreatedAt: asTime(r[6]), Blob: bytes.Clone(blob), Incarnation: incarnation,
+			})
+			base += int64(count)
 		}
 		if claim.Unordered {
 			claim.result.Left = &Remainder{MaxBatch: int(asInt4(r[7])), Next: asTime(r[8]), Leased: true}

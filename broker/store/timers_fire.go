@@ -73,7 +73,7 @@ func (s *Store) DueTimers(ctx context.Context, shards []int32, skip []int64, lim
 	return batches, err
 }
 
-// FireTimers stores each batch as a segment and deletes its timers, in one commit. It is safe to repeat and to race.
+// FireTimers stores each batch and deletes its timers, in one commit. It is safe to repeat and to race.
 //
 // A batch is PushMissing, and untouched, if one of its timers was cancelled, replaced or fired since it was read. It is
 // PushBusy if its partition is locked; with wait, only after 100 ms.
@@ -110,7 +110,8 @@ func fireArgs(batches []*TimerBatch, wait bool) []any {
 	var ids [][16]byte
 	for i, b := range batches {
 		partitions[i], counts[i], tenants[i], sealed[i] = b.Partition.ID, int32(len(b.Frames)), b.Partition.Tenant, true
-		blobs[i], hashes[i] = segment.Encode(nil, b.Frames), appendHashes(nil, segment.AppendHashes(nil, b.Frames), dedup.Encode(b.Frames), nil)
+		blobs[i] = segment.EncodeSplit(nil, b.Frames)
+		hashes[i] = appendHashes(nil, segment.AppendHashes(nil, b.Frames), dedup.Encode(b.Frames), nil)
 		rows = append(rows, b.rows...)
 		for _, f := range b.Frames {
 			sizes[i] += int64(f.StoredBytes())

@@ -132,6 +132,6 @@ func (s *Segment) leaveOut(frames []segment.Frame, dups []Dup) {
 		}
 	}
 	if s.Count = len(kept); s.Count > 0 {
-		s.Blob, s.Hashes = segment.Encode(nil, kept), segment.AppendHashes(nil, kept)
+		s.Blob, s.Hashes = segment.EncodeSplit(nil, kept), segment.AppendHashes(nil, kept)
 	}
 }

@@ -142,7 +142,7 @@ func (api *API) destination(x *httpapi.Exchange, l *store.Letter, to store.Pair)
 	return found[0], nil
 }
 
-// newMove packs dead letters into one segment, in order. If any was encrypted, all are encrypted for the destination,
+// newMove encodes dead letters, in order. If any was encrypted, all are encrypted for the destination,
 // whatever its queue's setting. It fails with wire.EncryptionKeyMissing or wire.MessageCorrupt.
 func (api *API) newMove(tenant uuid.UUID, to store.Partition, producer string, letters []store.Letter) (*store.Move, error) {
 	m := &store.Move{Tenant: tenant, Partition: to, Sealed: to.Encrypted}
@@ -164,7 +164,7 @@ func (api *API) newMove(tenant uuid.UUID, to store.Partition, producer string, l
 			return nil, err
 		}
 	}
-	m.Blob, m.Hashes, m.IDRanges = segment.Encode(nil, frames), segment.AppendHashes(nil, frames), dedup.Encode(frames)
+	m.Blob, m.Hashes, m.IDRanges = segment.EncodeSplit(nil, frames), segment.AppendHashes(nil, frames), dedup.Encode(frames)
 	return m, nil
 }
 
