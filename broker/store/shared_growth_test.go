@@ -69,15 +69,21 @@ func (w *world) rowsRead(f func()) (rows map[string]int) {
 	return rows
 }
 
-func TestSharedCommitsDoNotReadOtherQueues(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
+// newSingleSessionWorld returns a world for rowsRead.
+func newSingleSessionWorld(t *testing.T) *world {
+	t.Helper()
 	pool, err := pg.Open(t.Context(), pg.Config{DSN: pgtest.DSN(t, migrations.Broker), MaxConn: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(pool.Close)
-	w := worldOn(t, pool)
+	return worldOn(t, pool)
+}
+
+func TestSharedCommitsDoNotReadOtherQueues(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	w := newSingleSessionWorld(t)
 	p := w.timerPartition(w.tenant, "p")
 	for range 6 { // after which PostgreSQL keeps its plans
 		w.useSharedCommits(p)
