@@ -12,21 +12,19 @@ import (
 // kvRowOverhead stands for the JSON around a row, so that the byte budget also bounds lists of small values.
 const kvRowOverhead = 128
 
-// kvListStatement selects up to $3 rows that expire after $4. A row fits while those before it take less than $5 bytes,
+// kvListStatement selects up to $3 rows of source that expire after $4. A row fits while those before it take less than $5 bytes,
 // at $6 each plus their values, which are read only if $7.
-func kvListStatement(keys string) string {
+func kvListStatement(source string) string {
 	return statement(`SELECT key, fits, CASE WHEN fits AND $7 THEN value END, version, created_at, updated_at, expires_at
 FROM (SELECT *, coalesce(sum($6 + octet_length(key) + CASE WHEN $7 THEN octet_length(value) ELSE 0 END)
                   OVER (ORDER BY key ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) < $5 AS fits
-      FROM (SELECT * FROM queen.kv
-            WHERE tenant_id = $1 AND namespace = $2 AND (expires_at > $4) IS NOT FALSE AND ` + keys + `
-            ORDER BY key LIMIT $3) page) sized
+      FROM (SELECT * FROM ` + source + ` k WHERE (expires_at > $4) IS NOT FALSE ORDER BY key LIMIT $3) page) sized
 ORDER BY key`)
 }
 
 var (
-	listKVKeys  = kvListStatement(`key = ANY ($8)`)
-	listKVRange = kvListStatement(`key >= $8 AND key < $9`)
+	listKVKeys  = kvListStatement(`queen.kv_rows($1, $2, $8)`)
+	listKVRange = kvListStatement(`(SELECT * FROM queen.kv WHERE tenant_id = $1 AND namespace = $2 AND key >= $8 AND key < $9)`)
 )
 
 // readLists runs the operations of a call that read several rows. They see its writes and share one byte budget.

@@ -106,12 +106,13 @@ var (
 	listQueueLetters = statement(letterPage + letterWhere + letterOfQueue + ` AND (d.failed_at, d.id) < ($9, $10)` + letterPageEnd +
 		` LIMIT $11 OFFSET $12` + letterPageJoin + `$13 AND w.place < $11 ORDER BY d.failed_at DESC, d.id DESC`)
 
+	// IS TRUE keeps the planner off the tenant's index, which it would scan for a tenant that is missing from the statistics.
 	letterByID = statement(`SELECT ` + letterColumns + `
 FROM queen.log_dlq d LEFT JOIN queen.log_partitions p ON p.id = d.partition_id
-WHERE d.tenant_id = $1 AND d.id = $2`)
+WHERE (d.tenant_id = $1) IS TRUE AND d.id = $2`)
 	lettersByID = statement(`SELECT ` + letterColumns + `
 FROM queen.log_dlq d LEFT JOIN queen.log_partitions p ON p.id = d.partition_id
-WHERE d.tenant_id = $1 AND d.id = ANY ($2)`)
+WHERE (d.tenant_id = $1) IS TRUE AND d.id = ANY ($2)`)
 
 	letterOfMessage = `d.tenant_id = $1
   AND hashtextextended(d.transaction_id, 0) = hashtextextended($3::text, 0) AND d.transaction_id = $3

@@ -83,11 +83,16 @@ func (s *Store) StreamSource(ctx context.Context, tenant, query, partition uuid.
 	return p, untouched(err)
 }
 
-// No UTF-8 text holds the byte 0xff, so it ends the range of a prefix. 80 bytes per row cover its JSON.
+// No UTF-8 text holds the byte 0xff, so it ends the range of a prefix. 80 bytes per row cover its JSON. Listed keys are looked up
+// one by one: with `key = ANY`, the planner would scan a partition that is missing from its statistics.
 var streamState = statement(`WITH selected AS (
-    SELECT s.key, s.value, s.updated_at, s.bytes FROM queen.stream_state s
-    WHERE s.tenant_id = $1 AND s.query_id = $2 AND s.partition_uid = $3 AND ($4::bytea[] IS NULL OR s.key = ANY ($4))
-      AND s.key >= $5 AND s.key < $6 AND ($7::float8 IS NULL OR s.window_end <= $7)
+    SELECT s.key, s.value, s.updated_at, s.bytes FROM (
+        SELECT * FROM queen.stream_state WHERE $4::bytea[] IS NULL AND query_id = $2 AND partition_uid = $3
+        UNION ALL
+        SELECT s.* FROM (SELECT DISTINCT unnest($4)) AS w (key)
+        CROSS JOIN LATERAL (SELECT * FROM queen.stream_state WHERE query_id = $2 AND partition_uid = $3 AND key = w.key OFFSET 0) s
+        WHERE $4 IS NOT NULL) s
+    WHERE s.tenant_id = $1 AND s.key >= $5 AND s.key < $6 AND ($7::float8 IS NULL OR s.window_end <= $7)
     ORDER BY s.key LIMIT nullif($8, 0))
 SELECT t.size, s.key, s.value, coalesce(s.updated_at, now())
 FROM (SELECT coalesce(sum(bytes + 80), 0) AS size FROM selected) t LEFT JOIN selected s ON t.size <= $9
@@ -104,7 +109,7 @@ func (s *Store) StreamState(ctx context.Context, tenant uuid.UUID, r *wire.State
 	if r.After != nil {
 		from = max(from, *r.After+"\x00")
 	}
-	// Planned for each call: a generic plan would apply the list of keys as a filter on the whole partition.
+	// Planned for each call, which drops the unused branch. A generic plan would sort the whole partition for each page.
 	args := []any{pgx.QueryExecModeCacheDescribe, tenant, r.QueryID, r.PartitionID, keys, []byte(from), []byte(r.KeyPrefix + "\xff"), r.RipeAt, r.Limit, maxBytes}
 	err = s.query(ctx, "stream state", streamState, args, func(rows pgx.Rows) error {
 		var row wire.StateRow

@@ -1,5 +1,5 @@
 -- queen.move_letters puts dead letters back into the log at the end of one partition and deletes them, in one
--- transaction: whatever happens, a message is either dead or in the log. p_blob holds the letters as one segment, in the
+-- transaction: whatever happens, a message is either dead or in the log. p_blob holds the letters, in the
 -- order of p_ids; allocation, deduplication, segment, sidecar and ledger are push_bundle's. A copy in its original's
 -- partition is only for the group that gave it up: replay_targets.sql.
 --
@@ -19,6 +19,8 @@
 --
 -- A lone letter is waited for: two replays of it meet here, and the second finds it gone. Locks: the redrive's row, the
 -- partition, the letters, and that of record_replays.
+--
+-- IS TRUE keeps the planner off the tenant's index, which it would scan for a tenant that is missing from the statistics.
 CREATE OR REPLACE FUNCTION queen.move_letters(
     p_tenant uuid, p_redrive uuid, p_fence bigint, p_lease_ms bigint, p_ids uuid[], p_partition bigint,
     p_raw_bytes bigint, p_verified bigint, p_window bigint, p_blob bytea, p_hashes bytea,
@@ -51,11 +53,11 @@ BEGIN
     END IF;
 
     IF v_count = 1 THEN
-        PERFORM 1 FROM queen.log_dlq d WHERE d.id = p_ids[1] AND d.tenant_id = p_tenant FOR UPDATE;
+        PERFORM 1 FROM queen.log_dlq d WHERE d.id = p_ids[1] AND (d.tenant_id = p_tenant) IS TRUE FOR UPDATE;
         GET DIAGNOSTICS v_held = ROW_COUNT;
     ELSE
         SELECT count(*) INTO v_held FROM (
-            SELECT 1 FROM queen.log_dlq d WHERE d.id = ANY (p_ids) AND d.tenant_id = p_tenant FOR UPDATE SKIP LOCKED) l;
+            SELECT 1 FROM queen.log_dlq d WHERE d.id = ANY (p_ids) AND (d.tenant_id = p_tenant) IS TRUE FOR UPDATE SKIP LOCKED) l;
     END IF;
     IF v_held <> v_count THEN
         RETURN QUERY SELECT 2, NULL::integer, NULL::bigint, NULL::bigint, NULL::timestamptz;
@@ -92,7 +94,7 @@ BEGIN
     END LOOP;
 
     PERFORM queen.record_replays(p_tenant, v_gone, p_partition, v_copies);
-    DELETE FROM queen.log_dlq d WHERE d.id = ANY (v_gone) AND d.tenant_id = p_tenant;
+    DELETE FROM queen.log_dlq d WHERE d.id = ANY (v_gone) AND (d.tenant_id = p_tenant) IS TRUE;
     IF p_redrive IS NOT NULL THEN
         UPDATE queen.redrives d
            SET moved = d.moved + v_moved, duplicate = d.duplicate + cardinality(v_gone) - v_moved,

@@ -41,6 +41,18 @@ BEGIN
 END
 $$;
 
+-- kv_rows returns the stored rows among some keys of one namespace, each once. With `key = ANY`, the planner would scan a
+-- namespace that is missing from its statistics.
+CREATE OR REPLACE FUNCTION queen.kv_rows(p_tenant uuid, p_namespace text, p_keys bytea[]) RETURNS SETOF queen.kv
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_memoize = off AS $$
+BEGIN
+    RETURN QUERY
+    SELECT r.* FROM (SELECT DISTINCT unnest(p_keys)) AS w (key)
+    CROSS JOIN LATERAL (SELECT * FROM queen.kv k WHERE k.tenant_id = p_tenant AND k.namespace = p_namespace AND k.key = w.key OFFSET 0) r;
+END
+$$;
+
 -- kv_write stores rows, and deletes those with version 0.
 CREATE OR REPLACE FUNCTION queen.kv_write(
     p_tenant uuid, p_now timestamptz, p_namespaces text[], p_keys bytea[], p_values bytea[], p_sizes integer[],
