@@ -43,6 +43,7 @@ type Me struct {
 	Billing           bool        `json:"billing,omitzero"` // there are costs or self-service plans that the user may see
 
 	Owner          bool      `json:"owner,omitzero"`            // of the user's tenant
+	TenantAdmin    bool      `json:"tenant_admin,omitzero"`     // the user is an admin of all its clusters
 	PaymentMissing bool      `json:"payment_missing,omitzero"`  // the tenant must visit the payment page before it has a priced plan
 	TenantDeleteAt time.Time `json:"tenant_delete_at,omitzero"` // set while the account is being closed
 
@@ -55,6 +56,9 @@ type Me struct {
 	SSOLoginURL string `json:"sso_login_url,omitzero"` // set if the tenant has its own provider, which the user can link
 	SSOLinked   bool   `json:"sso_linked,omitzero"`    // the user has linked that provider
 	SSOSession  bool   `json:"sso_session,omitzero"`   // this session came through that provider
+	SSORequired bool   `json:"sso_required,omitzero"`  // the tenant requires that provider, except of owners with TOTP
+
+	LastRecoveryOwner bool `json:"last_recovery_owner,omitzero"` // no other owner could log in if that provider failed
 }
 
 // MeCluster is a cluster on which the user has a role.
@@ -120,6 +124,9 @@ type LinkInfo struct {
 	Role        string    `json:"role,omitempty"`
 	HasAccount  bool      `json:"has_account,omitempty"` // the invited address has an account, whose credentials are needed
 	ExpiresAt   time.Time `json:"expires_at"`
+
+	TenantSlug string `json:"tenant_slug,omitzero"`
+	IssuedBy   string `json:"issued_by,omitzero"` // an email address, "an admin" or "the operator"; empty if the recipient asked for the link
 
 	ChangesTenant    bool `json:"changes_tenant,omitzero"`     // that account will leave another tenant
 	NeedsNewPassword bool `json:"needs_new_password,omitzero"` // someone there may know its password

@@ -124,6 +124,13 @@ func deliver(c *call, token login.Token, info wire.LinkInfo) (*wire.Link, error)
 			return nil, err
 		}
 	}
+	err := c.db.QueryRow(c.ctx, `SELECT coalesce(queengate.link_issuer(l), ''), coalesce(t.slug::text, '') FROM queengate.login_links l
+		LEFT JOIN queengate.clusters c ON c.id = l.cluster_id LEFT JOIN queengate.users u ON u.id = l.user_id
+		LEFT JOIN queengate.tenants t ON t.id = coalesce(c.tenant_id, u.tenant_id) WHERE l.token_hash = $1`,
+		token.Hash()).Scan(&info.IssuedBy, &info.TenantSlug)
+	if err != nil {
+		return nil, err
+	}
 	link := &wire.Link{ExpiresAt: info.ExpiresAt}
 	c.afterCommit(func() { *link = c.api.opts.Login.Deliver(c.r, token, info) })
 	return link, nil

@@ -1,6 +1,10 @@
 package login
 
-import "context"
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+)
 
 // Second factors, as the audit log names them.
 const (
@@ -26,7 +30,18 @@ func (c *call) recordFailure(a account, reason string) {
 	}
 }
 
-// execAs is store.execAs with the request's client as the audited address.
+// execAs runs a statement through store.actAs, with the request's client as the audited address. The same transaction uses up the
+// request's recovery code, if any.
 func (c *call) execAs(a account, sql string, args ...any) error {
-	return c.db.execAs(c.ctx, a, c.clientAddr().String(), sql, args...)
+	err := c.db.actAs(c.ctx, a, c.clientAddr().String(), func(ctx context.Context, tx pgx.Tx) error {
+		if err := c.recoveryCode.use(ctx, tx, a.ID); err != nil {
+			return err
+		}
+		_, err := tx.Exec(ctx, sql, args...)
+		return err
+	})
+	if err == nil {
+		c.recoveryCode = nil
+	}
+	return err
 }

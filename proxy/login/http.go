@@ -34,6 +34,8 @@ type call struct {
 
 	secondFactor string        // the kind of code that this request has passed, if any
 	ssoIdentity  uuid.NullUUID // the identity at the tenant's provider that this request has proved, if any
+
+	recoveryCode *checkedRecoveryCode // set until execAs has used it up
 }
 
 // ServeHTTP serves the routes under Prefix. r.RemoteAddr and r.URL.Scheme must describe the client, not a proxy.

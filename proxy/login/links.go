@@ -63,7 +63,7 @@ func (s *Service) Deliver(r *http.Request, token Token, info wire.LinkInfo) wire
 		if link.Mailed = s.mailLink(r.Context(), token, info); link.Mailed {
 			return link
 		}
-		link.MailError = "the email could not be sent; the gateway's log has the cause"
+		link.MailError = "the mail server has not accepted it; the gateway's log has the cause"
 	}
 	link.URL = s.linkOrigin(r) + token.path(info.Kind)
 	return link
@@ -82,7 +82,8 @@ func (s *Service) linkOrigin(r *http.Request) string {
 func (c *call) findLink(token, kind string) (wire.LinkInfo, error) {
 	return value[wire.LinkInfo](c.ctx, c.db, `SELECT to_jsonb(i) FROM (
 		SELECT CASE WHEN l.user_id IS NULL THEN 'invite' ELSE 'reset' END AS kind, l.email, l.role, l.expires_at,
-			t.name AS tenant_name, c.slug AS cluster_slug, u.tenant_id = t.id OR changes_tenant AS has_account, changes_tenant,
+			t.name AS tenant_name, t.slug AS tenant_slug, c.slug AS cluster_slug, queengate.link_issuer(l) AS issued_by,
+			u.tenant_id = t.id OR changes_tenant AS has_account, changes_tenant,
 			changes_tenant AND NOT queengate.grant_is_safe(u.id, c.id, l.role) AS needs_new_password,
 			p.id IS NOT NULL AS tenant_sso,
 			CASE WHEN u.tenant_id = p.tenant_id THEN queengate.needs_sso(u.id) AND NOT queengate.may_change_tenant(u.id) ELSE p.required END AS sso_required

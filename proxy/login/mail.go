@@ -1,6 +1,7 @@
 package login
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -41,13 +42,19 @@ func newMailSender(opts Options) (*mail.Sender, error) {
 	}), nil
 }
 
-// linkMail writes the email for a link. A tenant can choose part of its slug, so the subject never has it.
+// linkMail writes the email for a link. A tenant can choose part of its slug, so the subject never has it. The tenant's name is
+// free text, so the email has only the slug.
 func (s *Service) linkMail(token Token, info wire.LinkInfo) mail.Link {
 	page, subject, intro := kindReset, "Set your Queengate password", "Open this link to set your Queengate password:"
 	switch info.Kind {
 	case kindInvite:
 		page, subject = kindInvite, "You are invited to a cluster on Queengate"
-		intro = fmt.Sprintf("Open this link to join the cluster %q as %s:", info.ClusterSlug, info.Role)
+		intro = fmt.Sprintf("You are invited to the organization %q by %s.\nOpen this link to join the cluster %q as %s:",
+			info.TenantSlug, cmp.Or(info.IssuedBy, "its single sign-on"), info.ClusterSlug, info.Role)
+	case kindReset:
+		if info.TenantSlug != "" {
+			intro = fmt.Sprintf("This link for your login in the organization %q was created by %s.\n%s", info.TenantSlug, info.IssuedBy, intro)
+		}
 	case kindForgot:
 		if info.TenantSSO {
 			subject = "Link your Queengate login to single sign-on"

@@ -1,12 +1,14 @@
 package login
 
 import (
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"strings"
 	"unicode"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -41,16 +43,40 @@ func parseRecoveryCode(typed string) (string, bool) {
 	return lookalikes.Replace(strings.ToUpper(code)), len(code) == recoveryCodeLength
 }
 
-// useRecoveryCode does not need the TOTP secret, so it also works after the storage key was lost.
-func (c *call) useRecoveryCode(a account, code string, wrong error) error {
-	used, err := value[bool](c.ctx, c.db, `SELECT queengate.use_recovery_code($1, $2) FROM queengate.act_from($3)`,
-		a.ID, hashRecoveryCode(a.ID, code), c.clientAddr().String())
-	if err == nil && !used {
+// checkedRecoveryCode is a code that a request has presented. It is deleted together with the request's change, so a refused request
+// leaves it unused.
+type checkedRecoveryCode struct {
+	hash  []byte
+	wrong error // returned if a concurrent request has used the code meanwhile
+}
+
+// checkRecoveryCode accepts an unused code, which the next execAs uses up. It does not need the TOTP secret, so it also works after
+// the storage key was lost.
+func (c *call) checkRecoveryCode(a account, code string, wrong error) error {
+	hash := hashRecoveryCode(a.ID, code)
+	unused, err := value[bool](c.ctx, c.db,
+		`SELECT EXISTS (SELECT FROM queengate.recovery_codes WHERE user_id = $1 AND hash = $2)`, a.ID, hash)
+	if err != nil {
+		return err
+	}
+	if !unused {
 		c.recordFailure(a, wrongRecoveryCode)
 		return wrong
 	}
-	c.secondFactor = factorRecovery
-	return err
+	c.secondFactor, c.recoveryCode = factorRecovery, &checkedRecoveryCode{hash, wrong}
+	return nil
+}
+
+// use deletes the code. It does nothing if r is nil.
+func (r *checkedRecoveryCode) use(ctx context.Context, tx pgx.Tx, user uuid.UUID) error {
+	if r == nil {
+		return nil
+	}
+	var used bool
+	if err := tx.QueryRow(ctx, `SELECT queengate.use_recovery_code($1, $2)`, user, r.hash).Scan(&used); err != nil || used {
+		return err
+	}
+	return r.wrong
 }
 
 func (c *call) replaceRecoveryCodes(in wire.RecoveryCodesReplace) (out wire.RecoveryCodes, err error) {

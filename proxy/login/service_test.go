@@ -1,11 +1,13 @@
 package login
 
 import (
+	"context"
 	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/testkit"
@@ -58,7 +60,7 @@ func TestLoginOverlappingAPasswordChangeFails(t *testing.T) {
 	checked, err := db.account(ctx, "a@example.com")
 	must(t, err)
 	must(t, db.exec(ctx, "SELECT queengate.set_password($1, $2, NULL)", checked.ID, Hash("new")))
-	if err := db.execAs(ctx, checked, "", "SELECT 1"); err != errCredentialsChanged {
+	if err := db.actAs(ctx, checked, "", func(context.Context, pgx.Tx) error { return nil }); err != errCredentialsChanged {
 		t.Errorf("got %v, want %v", err, errCredentialsChanged)
 	}
 }

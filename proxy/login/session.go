@@ -142,7 +142,9 @@ const sqlMe = `
 		'more_clusters', (SELECT count(*) > $3 FROM mine), 'tenant_requires_totp', t.require_totp AND NOT u.is_operator,
 		'service_requires_totp', u.is_operator AND queengate.operators_need_totp(), 'recovery_login', queengate.login_replaces_code($6, $7),
 		'sso_tenant', (SELECT tenant_id FROM queengate.sso_providers WHERE tenant_id = t.id AND NOT u.is_operator),
-		'sso_linked', queengate.sso_linked(u.id),
+		'sso_linked', queengate.sso_linked(u.id), 'tenant_admin', queengate.administers_tenant(u.id),
+		'sso_required', (SELECT required FROM queengate.sso_providers WHERE tenant_id = t.id AND NOT u.is_operator),
+		'last_recovery_owner', queengate.is_last_recovery_owner(u.id),
 		'acting_cluster', (SELECT to_jsonb(m) FROM mine m WHERE $2 IN (id::text, slug) ORDER BY slug = $2 LIMIT 1))
 	FROM queengate.account($1) u LEFT JOIN queengate.tenants t ON t.id = u.tenant_id`
 

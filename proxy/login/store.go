@@ -86,9 +86,9 @@ func (db *store) account(ctx context.Context, email string) (account, error) {
 
 var errCredentialsChanged = wire.Errorf(wire.Unauthorized, "the account's credentials have just changed; log in again")
 
-// execAs runs a statement with the user as the audited actor. It fails if the credentials have changed since a was read,
+// actAs runs a transaction with the user as the audited actor. It fails if the credentials have changed since a was read,
 // so a login that overlaps a password reset cannot outlast it.
-func (db *store) execAs(ctx context.Context, a account, client, sql string, args ...any) error {
+func (db *store) actAs(ctx context.Context, a account, client string, f func(context.Context, pgx.Tx) error) error {
 	return db.do(ctx, func(ctx context.Context) error {
 		return pg.Tx(ctx, db.pool.Pool, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, `SELECT queengate.lock_changes(), queengate.act_as('user', $1), queengate.act_from($2)`, a.ID.String(), client); err != nil {
@@ -101,8 +101,7 @@ func (db *store) execAs(ctx context.Context, a account, client, sql string, args
 			if current != a {
 				return errCredentialsChanged
 			}
-			_, err := tx.Exec(ctx, sql, args...)
-			return err
+			return f(ctx, tx)
 		})
 	})
 }

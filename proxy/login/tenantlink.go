@@ -74,6 +74,7 @@ func (c *call) mailSSOLink(p tenantProvider, claimedEmail func() (string, error)
 	}
 	token := NewToken()
 	info, err := value[wire.LinkInfo](c.ctx, c.db, `SELECT to_jsonb(l) || jsonb_build_object('tenant_sso', true, 'cluster_slug', c.slug,
+			'tenant_slug', (SELECT slug FROM queengate.tenants WHERE id = $1),
 			'kind', CASE WHEN l.user_id IS NULL THEN $5 ELSE $6 END)
 		FROM queengate.issue_sso_link($1, $2, $3, $4) l LEFT JOIN queengate.clusters c ON c.id = l.cluster_id`,
 		p.TenantID, email, token.Hash(), ResetTTL, kindInvite, kindForgot)

@@ -56,7 +56,7 @@ func (s *Service) totpSecret(a account) (string, error) {
 // useCode accepts a recovery code, or a code of the current or an adjacent time step, once. Otherwise it returns wrong.
 func (c *call) useCode(a account, code string, wrong error) error {
 	if recovery, ok := parseRecoveryCode(code); ok {
-		return c.useRecoveryCode(a, recovery, wrong)
+		return c.checkRecoveryCode(a, recovery, wrong)
 	}
 	secret, err := c.totpSecret(a)
 	if err != nil {

@@ -34,6 +34,17 @@ AS $$
     WHERE NOT p_link.mailed AND NOT queengate.is_operator(p_link.issued_by)
 $$;
 
+-- link_issuer names who issued a link, or returns NULL if its recipient asked for it. The operator's staff have no names. Neither has an
+-- admin whose address is unconfirmed, since it may belong to someone else.
+CREATE OR REPLACE FUNCTION queengate.link_issuer(p_link queengate.login_links) RETURNS text
+LANGUAGE sql STABLE
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT CASE WHEN p_link.issued_by_key IS NOT NULL THEN 'the operator' ELSE (
+        SELECT CASE WHEN u.is_operator THEN 'the operator' WHEN queengate.email_unconfirmed(u) THEN 'an admin' ELSE u.email::text END
+        FROM queengate.users u WHERE u.id = p_link.issued_by) END
+$$;
+
 -- valid_link returns a usable link, or raises. p_kind is 'invite', 'reset', or NULL for either.
 CREATE OR REPLACE FUNCTION queengate.valid_link(p_token_hash bytea, p_kind text DEFAULT NULL) RETURNS queengate.login_links
 LANGUAGE plpgsql

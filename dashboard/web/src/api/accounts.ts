@@ -15,6 +15,7 @@ export interface LoginOptions {
 }
 
 export interface MeCluster {
+  id: string;
   slug: string;
   roles: string[];
   tenant_slug: string;
@@ -35,6 +36,8 @@ export interface Me extends Account {
   /** Whether there are costs or self-service plans that the user may see. */
   billing?: boolean;
   owner?: boolean;
+  /** Whether the user is an admin of all the organization's clusters. */
+  tenant_admin?: boolean;
   /** Whether the tenant must visit the payment page before it has a priced plan. */
   payment_missing?: boolean;
   tenant_slug: string | null;
@@ -52,6 +55,10 @@ export interface Me extends Account {
   sso_linked?: boolean;
   /** Whether this session came through that provider. */
   sso_session?: boolean;
+  /** Whether the organization requires that provider. Owners with a second factor are exempt. */
+  sso_required?: boolean;
+  /** Whether no other owner could log in if that provider failed. */
+  last_recovery_owner?: boolean;
   recovery_codes_left: number;
   clusters: MeCluster[];
   more_clusters: boolean;
@@ -91,6 +98,7 @@ export interface LinkInfo {
   tenant_sso?: boolean;
   sso_required?: boolean;
   tenant_name?: string;
+  issued_by?: string;
   cluster_slug?: string;
   role?: string;
 }

@@ -62,16 +62,20 @@ const token = () => location.hash.slice(1);
 const inspect = (url: string) => api.post<LinkInfo>(url, { token: token() });
 const BackToLogin = () => <a href={href('login')}>Back to login</a>;
 
+function DeadLink() {
+  const canAsk = !!useLoginOptions()?.mail && route.get().page === 'reset';
+  return (
+    <Entrance title="This link no longer works">
+      <p>It has expired or was already used.{!canAsk && ' Ask your admin for a new one.'}</p>
+      {canAsk && <a href={href('forgot')}>Send me a new link</a>}
+      <BackToLogin />
+    </Entrance>
+  );
+}
+
 export function SetPassword() {
   const query = useQuery('/auth/link', undefined, inspect);
-  if (query.error?.status === 404 || !token()) {
-    return (
-      <Entrance title="This link no longer works">
-        <p>It has expired or was already used. Ask your admin for a new one.</p>
-        <BackToLogin />
-      </Entrance>
-    );
-  }
+  if (query.error?.status === 404 || !token()) return <DeadLink />;
   return (
     <Entrance title={route.get().page === 'invite' ? 'Accept your invitation' : 'Set your password'}>
       <Loaded query={query}>
@@ -113,8 +117,8 @@ function AcceptInvite({ link }: { link: LinkInfo }) {
   const offer = (
     <>
       <p>
-        <strong>{link.email}</strong> is invited to {link.tenant_name}, as {link.role} of the cluster{' '}
-        <strong>{link.cluster_slug}</strong>.
+        <strong>{link.email}</strong> is invited to {link.tenant_name}
+        {link.issued_by && ` by ${link.issued_by}`}, as {link.role} of the cluster <strong>{link.cluster_slug}</strong>.
       </p>
       {link.tenant_sso && !link.has_account && <LinkProvider />}
     </>

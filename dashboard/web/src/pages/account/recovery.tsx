@@ -1,3 +1,4 @@
+import type { Me } from '../../api/accounts';
 import { api } from '../../api/client';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
@@ -40,13 +41,24 @@ export const ConfirmBothFactors = () => (
   </>
 );
 
+/** While single sign-on is required, one owner must stay able to log in without it, which takes a second factor. */
+export const mustKeepTOTP = (me: Me) => !!me.sso_required && !!me.last_recovery_owner;
+
+export const AllowPasswordsFirst = () => (
+  <>
+    first select <strong>Allow passwords</strong> under <a href={href('people')}>People</a>. You can then
+  </>
+);
+
 export function RecoveryLoginNotice() {
   const { me } = useStore(session);
   if (!me?.recovery_login) return null;
   return (
     <Notice tone="warn">
-      You logged in with {me.recovery_codes_left ? 'a' : 'your last'} recovery code. If you have lost your device, turn
-      two-factor authentication off on <a href={href('account')}>your account page</a> now, and set it up again.
+      You logged in with {me.recovery_codes_left ? 'a' : 'your last'} recovery code. If you have lost your device,{' '}
+      {mustKeepTOTP(me) && <AllowPasswordsFirst />} turn two-factor authentication off on{' '}
+      <a href={href('account')}>your account page</a>, and set it up again.
+      {mustKeepTOTP(me) && ' Then require single sign-on again.'}
     </Notice>
   );
 }

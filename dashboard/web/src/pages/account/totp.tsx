@@ -1,14 +1,14 @@
 import type { Me } from '../../api/accounts';
 import { api, logOut } from '../../api/client';
 import { plural } from '../../lib/format';
-import { Confirm, DialogHost, FormButton, FormDialog, Opens } from '../../ui/dialog';
+import { Confirm, Dialog, DialogHost, FormButton, FormDialog, Opens } from '../../ui/dialog';
 import { Notice, toastFailure } from '../../ui/feedback';
 import type { Values } from '../../ui/form';
 import { Card, Entrance } from '../../ui/layout';
 import { Code } from '../../ui/values';
 import { ConfirmIdentity } from '../organization/fresh';
 import { CodeInput, readCode } from './login';
-import { ConfirmBothFactors, obtainRecoveryCodes, RecoveryCodes } from './recovery';
+import { AllowPasswordsFirst, ConfirmBothFactors, mustKeepTOTP, obtainRecoveryCodes, RecoveryCodes } from './recovery';
 
 export const TwoFactor = ({ me }: { me: Me }) => (
   <>
@@ -95,9 +95,19 @@ function DisableTOTP({ me }: { me: Me }) {
     api
       .post('/auth/totp/disable', { password: values.text('password'), code: readCode(values) })
       .then(() => 'Two-factor authentication is off');
+  const title = 'Turn off two-factor authentication';
+  if (mustKeepTOTP(me))
+    return (
+      <Dialog title={title}>
+        <p>
+          You are the only owner who can log in if single sign-on fails, and that takes a second factor. To replace your
+          device, <AllowPasswordsFirst /> turn it off, set it up again, and require single sign-on again.
+        </p>
+      </Dialog>
+    );
   return (
     <Confirm
-      title="Turn off two-factor authentication"
+      title={title}
       submit="Turn off"
       count={`Your authenticator and ${plural(me.recovery_codes_left, 'recovery code')}`}
       onSubmit={disable}
@@ -105,6 +115,12 @@ function DisableTOTP({ me }: { me: Me }) {
       {(me.tenant_requires_totp ?? me.service_requires_totp) && (
         <Notice tone="warn">
           It is required for your account. You will be logged out, and must set it up again at your next login.
+        </Notice>
+      )}
+      {me.sso_required && me.owner && (
+        <Notice tone="warn">
+          Your organization requires single sign-on. Your password and its sessions stop working until you have logged
+          in through the provider and turned two-factor authentication on again.
         </Notice>
       )}
       <ConfirmBothFactors />

@@ -39,12 +39,12 @@ async function endReplacedSession({ id }: LoginSession) {
 const confirmsWithPassword = (me?: Me): me is Me => !!me?.has_local_password && !me.sso_session;
 
 /**
- * A FormDialog that logs the user in again first, unless one did so recently.
+ * A FormDialog that logs the user in again first, unless one did so recently or the login has just taken a recovery code.
  * Without a password, or in a session from the organization's provider, the user does that at the identity provider.
  */
 export function FreshLoginDialog({ onSubmit, children, ...dialog }: Parameters<typeof FormDialog>[0]) {
   const { me } = session.get();
-  const [confirmed, setConfirmed] = useState(recentlyConfirmed);
+  const [confirmed, setConfirmed] = useState(() => recentlyConfirmed() || !!me?.recovery_login);
   async function confirm(email: string, values: Values) {
     const previous = (await api.get<List<LoginSession>>('/auth/sessions')).items.find((s) => s.current);
     await logInAgain(email, values);
