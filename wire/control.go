@@ -170,7 +170,7 @@ type AuditFeed struct {
 	More   bool         `json:"more" doc:"Whether further entries can be read at once."`
 }
 
-// AuditEntry is one row of the audit log. Names are absent once the tenant, cluster or actor has been deleted.
+// AuditEntry is one row of the audit log. Names are absent once the tenant or actor has been deleted.
 type AuditEntry struct {
 	ID         uuid.UUID      `json:"id"`
 	At         time.Time      `json:"at"`
@@ -183,6 +183,6 @@ type AuditEntry struct {
 	ActorName  string         `json:"actor_name,omitzero" doc:"Email address of the user, name of the key, or issuer:subject of the token."`
 	Action     string         `json:"action"`
 	Target     string         `json:"target,omitzero"`
-	TargetName string         `json:"target_name,omitzero" doc:"If the target is an id: the email address, name or host of that object, while it exists."`
+	TargetName string         `json:"target_name,omitzero" doc:"Names an id: the address or name of an existing object, or a webhook's host."`
 	Meta       map[string]any `json:"meta"`
 }

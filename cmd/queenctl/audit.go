@@ -47,13 +47,13 @@ func (a *app) auditCommand() *cobra.Command {
 	return cmd
 }
 
-// auditDetails returns the target's name, and the reason, client addresses and count if the entry has them.
+// auditDetails returns the target's name, and the change of URL, reason, client addresses and count if the entry has them.
 func auditDetails(e wire.AuditEntry) string {
 	var details []string
 	if e.TargetName != "" {
 		details = append(details, e.TargetName)
 	}
-	for _, field := range []string{"reason", "client", "clients", "count"} {
+	for _, field := range []string{"url_changed", "previous_host", "reason", "client", "clients", "count"} {
 		if value := e.Meta[field]; value != nil {
 			details = append(details, field+"="+cell(value))
 		}

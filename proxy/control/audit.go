@@ -1,13 +1,14 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"regexp"
 	"strings"
 	"time"
-	"unicode/utf8"
 
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/wire"
 )
 
@@ -19,7 +20,7 @@ func auditRoutes() []route {
 		},
 		{
 			method: "GET", console: "/audit", role: roleAdmin, summary: "Read the cluster's audit log, newest first",
-			query: paged("cluster", "actor", "action", "from", "to", "q"), keyScope: "audit", handler: noBody(listAudit),
+			query: paged("cluster", "actor", "action", "from", "to", "q"), keyScope: "audit", withoutCluster: true, handler: noBody(listAudit),
 		},
 		{
 			method: "GET", admin: "/audit/feed", scope: scopeAudit, summary: "Follow the audit log without gaps, oldest first",
@@ -27,7 +28,7 @@ func auditRoutes() []route {
 		},
 		{
 			method: "GET", console: "/audit/feed", role: roleAdmin, summary: "Follow the cluster's audit log without gaps, oldest first",
-			query: paged("cluster", "actor", "action", "from", "to", "q"), keyScope: "audit", handler: noBody(readAuditFeed),
+			query: paged("cluster", "actor", "action", "from", "to", "q"), keyScope: "audit", withoutCluster: true, handler: noBody(readAuditFeed),
 		},
 	}
 }
@@ -36,7 +37,7 @@ func auditRoutes() []route {
 // is true, actors who never belonged to the row's tenant appear only as "operator", and such targets have no name.
 const selectAudit = `SELECT o.id, o.at, o.tenant_id, o.cluster_id, o.actor, o.actor_id, o.action, o.target, o.meta, o.stored_name, o.stored_at,
 		(SELECT slug FROM queengate.tenants WHERE id = o.tenant_id) AS tenant,
-		(SELECT slug FROM queengate.clusters WHERE id = o.cluster_id) AS cluster,
+		` + clusterSlug + ` AS cluster,
 		coalesce(o.stored_name, (SELECT CASE WHEN $1 OR o.tenant_id = ANY (a.tenants) THEN a.name ELSE 'operator' END FROM ` + actors + `
 			WHERE a.id = CASE WHEN o.actor_id ~ ` + uuidPattern + ` THEN o.actor_id::uuid END)) AS actor_name,
 		` + targetID + ` AS target_id, ` + targetName + ` AS target_name
@@ -48,6 +49,10 @@ const selectAudit = `SELECT o.id, o.at, o.tenant_id, o.cluster_id, o.actor, o.ac
 		SELECT id, at, tenant_id, cluster_id, actor, actor_id, action, target, meta, actor_name, false, coalesce(stored_at, at)
 		FROM queengate.data_operations) o
 	WHERE o.action <> 'login_failed' OR o.at <= now()`
+
+// searchAudit is the text of an entry in which q is searched.
+const searchAudit = `concat_ws(' ', replace(action, '_', ' '), action, target,
+	meta->>'email', meta->>'name', meta->>'host', meta->>'previous_host')`
 
 // auditFlushWait bounds how long a listing waits for this gateway's newest entries.
 const auditFlushWait = 2 * time.Second
@@ -89,18 +94,25 @@ func auditListing(c *call) (listing, error) {
 	defer cancel()
 	_ = c.api.audit.Flush(ctx) // after a failure, the entries appear later
 	operator := c.caller.has(scopeAudit)
+	if c.console && c.cluster == uuid.Nil { // the user has no cluster, and may have only the billing role
+		if owner, err := value[bool](c, "", "SELECT queengate.is_owner($1)", c.caller.user); err != nil || !owner {
+			return listing{}, cmp.Or[error](err, errNotOwner)
+		}
+		c.caller.role = roleOwner
+	}
 	l := listing{
 		sql: selectAudit, args: []any{operator}, key: "at, id", desc: true, filters: []string{"action"},
-		search: "concat_ws(' ', replace(action, '_', ' '), action, target, meta->>'email', meta->>'name')", searchAlso: searchTargetNames,
+		search: searchAudit, searchAlso: searchTargetNames,
 	}
-	l.filterOwner(c, "cluster")
+	filterAuditCluster(c, &l)
 	switch {
 	case !c.console:
 		l.filterOwner(c, "tenant")
-	case c.caller.role == roleTenantAdmin, c.caller.keyHas("audit:tenant"):
+	case c.caller.role >= roleTenantAdmin, c.caller.keyHas("audit:tenant"):
 		l.where("tenant_id = ?", c.tenant)
-		if !c.caller.clusterKey { // a user can select another cluster, but a key cannot
-			l.where("cluster_id = ? OR cluster_id IS NULL", c.cluster)
+		if !c.caller.clusterKey { // a user can select another cluster unless it has been deleted, but a key cannot
+			l.where("cluster_id IS NULL OR cluster_id NOT IN (SELECT id FROM queengate.clusters WHERE tenant_id = "+l.arg(c.tenant)+
+				" AND id <> ? AND status <> 'deleting')", c.cluster)
 		}
 		if !operator && !c.caller.keyHas("billing") {
 			l.where("action NOT IN ('price_changed', 'tenant_external_id_set') OR (SELECT queengate.manages_billing(?))", c.caller.user)
@@ -109,23 +121,8 @@ func auditListing(c *call) (listing, error) {
 		l.where("tenant_id = ?", c.tenant) // for the feed's index
 		l.where("cluster_id = ?", c.cluster)
 	}
-	switch actor := c.query.Get("actor"); actor {
-	case "":
-	case "user", "api_key", "token", "control_plane", "system":
-		l.where("actor = ?", actor)
-	default:
-		if utf8.RuneCountInString(actor) > maxSearchLength {
-			return l, badField("actor", "expected at most %d characters", maxSearchLength)
-		}
-		named := listing{args: []any{actor, operator, c.tenant, parse.OptionalEmail(actor)}}
-		folded, fold := named.foldCase(actor)
-		ids, err := value[[]string](c, "actor", "SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE ("+fold("name")+" = "+folded+
-			" OR name = queengate.stored_email($1, $4)) AND ($2 OR $3 = ANY (tenants)))", named.args...)
-		if err != nil {
-			return l, err
-		}
-		folded, fold = l.foldCase(actor)
-		l.where("actor_id = ANY (?) OR "+fold("stored_name")+" = "+folded, append(ids, actor, strings.ToLower(actor)))
+	if err := filterActor(c, &l); err != nil {
+		return l, err
 	}
 	for name, condition := range map[string]string{"from": "at >= ?", "to": "at < ?"} {
 		if text := c.query.Get(name); text != "" {

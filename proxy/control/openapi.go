@@ -39,7 +39,7 @@ var parameterDocs = map[string]string{
 	"limit":               "Page size, from 1 to 1000. Default: 100.",
 	"after":               "The next value of the previous page, or the cursor of a feed.",
 	"limit_name":          "The short name of a plan's limit, such as msgs or payload.",
-	"actor":               "Kind of actor, id, email address or name of an operator key.",
+	"actor":               "An actor's kind, id, email address or name. If no actor has that whole name, a part of one.",
 	"creator":             "Email address or id of a user, or id of an API key.",
 	"revoke_keys":         "true also revokes the API keys that the member created.",
 	"from":                "RFC 3339 time, inclusive.",

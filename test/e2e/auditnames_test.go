@@ -63,3 +63,47 @@ func TestAuditNamesTheUsersOfInvitationsAndSessions(t *testing.T) {
 	op.want(200, "DELETE /users/"+email, nil)
 	admin.wantAuditActions("q=" + email)
 }
+
+func TestAuditNamesAWebhookOnlyByItsHost(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, _ := op.newTenant()
+	_, admin := op.newMember(slug, "admin")
+	config := m{"url": "https://one.invalid/hunter2?token=hunter2", "active": false, "thresholds": m{"dead_letters": 5}}
+	id := admin.want(201, "POST /api/console/webhooks", config).text("id")
+	wantLatest := func(entry string) { t.Helper(); admin.get("/api/console/audit?limit=1").has(`{"items":[%s]}`, entry) }
+	wantLatest(`{"action":"webhook_thresholds_set","target_name":"one.invalid"}`)
+	admin.want(200, "PATCH /api/console/webhooks/"+id, m{"url": "https://one.invalid/hunter22"})
+	wantLatest(`{"meta":{"url_changed":true,"previous_host":"one.invalid","host":"one.invalid"}}`)
+	op.exec(t, "SELECT queengate.update_webhook($1, 'https://hunter2:hunter2@x@two.invalid:8443?hunter2@hunter2', NULL, NULL)", id)
+	wantLatest(`{"meta":{"url_changed":true,"previous_host":"one.invalid","host":"two.invalid:8443"}}`)
+	admin.want(200, "PATCH /api/console/webhooks/"+id, m{"events": []string{}, "thresholds": m{}})
+	admin.wantAuditActions("q=two.invalid", "webhook_thresholds_set", "webhook_updated")
+	admin.want(200, "DELETE /api/console/webhooks/"+id, nil)
+	wantLatest(`{"action":"webhook_deleted","target_name":"two.invalid:8443"}`)
+	admin.wantAuditActions("q=one.invalid", "webhook_created", "webhook_thresholds_set", "webhook_updated", "webhook_updated")
+	if all := op.get("/audit?tenant=" + slug).body; strings.Contains(string(all), "hunter2") {
+		t.Errorf("the audit log has a part of a webhook's URL: %s", all)
+	}
+}
+
+func TestAuditActorFilterTakesAPartOfAName(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, _ := op.newTenant()
+	email, admin := op.newMember(slug, "admin")
+	op.exec(t, `SELECT queengate.record_data_operations(jsonb_agg(jsonb_build_object('id', gen_random_uuid(), 'at', now(),
+			'cluster_id', c.id, 'actor', 'token', 'actor_id', name, 'actor_name', name, 'action', action)))
+		FROM queengate.clusters c, (VALUES ('ci:job1', 'queue_cleared'), ('ci:job10', 'queue_deleted')) e (name, action) WHERE slug = $1`, slug)
+	admin.wantAuditActions("actor="+strings.ToUpper(email[1:9]), "login")
+	admin.wantAuditActions("actor=JOB1", "queue_cleared", "queue_deleted")
+	admin.wantAuditActions("actor=ci:job1", "queue_cleared") // a whole name selects only its actor
+	op.get("/audit?actor="+email[:9]).has(`{"items":[{"actor_name":%q}]}`, email)
+
+	// The names of the operator's staff cannot be found by trying their parts.
+	op.operatorSession().want(201, "POST /clusters/"+slug+"/keys", keyWith("read"))
+	op.get("/audit?actor=queengate.local&tenant=" + slug).has(`{"items":[{"action":"api_key_issued"}]}`)
+	admin.wantAuditActions("actor=queengate.local")
+}

@@ -73,7 +73,7 @@ func TestAuditScopesSelectTheEntries(t *testing.T) {
 	collector.wantAuditActions("cluster=" + other)
 	email, admin := op.newMember(slug, "admin")
 	op.want(201, "POST /tenants/"+slug+"/owners", m{"email": email})
-	admin.with(header(wire.HeaderActCluster, slug)).wantAuditActions("q=marked", "of_cluster", "of_tenant", "price_changed")
+	admin.with(header(wire.HeaderActCluster, slug)).wantAuditActions("q=marked", "of_cluster", "of_deleted", "of_tenant", "price_changed")
 }
 
 func TestABillingKeyWorksDuringASuspension(t *testing.T) {

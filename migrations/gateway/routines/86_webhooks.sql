@@ -1,12 +1,29 @@
 -- Webhooks and their deliveries. Lock order: cluster, webhook, delivery.
 
--- audit_webhook leaves out the URL, which may contain a token.
+-- webhook_host names a webhook in emails, events and the audit log, since the rest of its URL may be a secret.
+CREATE OR REPLACE FUNCTION queengate.webhook_host(p_url text) RETURNS text
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT coalesce(substring(p_url FROM '//(?:[^/?#]*@)?([^/?#]*)'), '')
+$$;
+
+-- audit_webhook records only the host of a URL. p_old_url is the URL before an update.
+CREATE OR REPLACE FUNCTION queengate.audit_webhook(p_id uuid, p_action text, p_old_url text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.audit(c.tenant_id, c.id, p_action, p_id::text,
+        jsonb_build_object('host', queengate.webhook_host(w.url), 'events', w.events, 'active', w.active) || CASE WHEN p_old_url <> w.url
+            THEN jsonb_build_object('url_changed', true, 'previous_host', queengate.webhook_host(p_old_url)) ELSE '{}' END)
+    FROM queengate.webhooks w LEFT JOIN queengate.clusters c ON c.id = w.cluster_id WHERE w.id = p_id
+$$;
+
 CREATE OR REPLACE FUNCTION queengate.audit_webhook(p_id uuid, p_action text) RETURNS void
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT queengate.audit(c.tenant_id, c.id, p_action, p_id::text, jsonb_build_object('events', w.events, 'active', w.active))
-    FROM queengate.webhooks w LEFT JOIN queengate.clusters c ON c.id = w.cluster_id WHERE w.id = p_id
+    SELECT queengate.audit_webhook(p_id, p_action, NULL)
 $$;
 
 CREATE OR REPLACE FUNCTION queengate.create_webhook(
@@ -28,15 +45,19 @@ $$;
 -- update_webhook keeps the fields whose argument is NULL. It ends a pause, since the receiver may have been fixed.
 -- A new URL, enabling and disabling also end a failure.
 CREATE OR REPLACE FUNCTION queengate.update_webhook(p_id uuid, p_url text, p_events text[], p_active boolean) RETURNS void
-LANGUAGE sql
+LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+    c_old_url CONSTANT text := (SELECT url FROM queengate.webhooks WHERE id = p_id);
+BEGIN
     UPDATE queengate.webhooks SET url = coalesce(p_url, url), events = coalesce(p_events, events), active = coalesce(p_active, active),
         paused_until = DEFAULT, gone = gone AND p_active IS NOT TRUE,
         failing_since = CASE WHEN url = coalesce(p_url, url) AND active = coalesce(p_active, active) THEN failing_since END,
         last_error = CASE WHEN url = coalesce(p_url, url) AND active = coalesce(p_active, active) THEN last_error END
     WHERE id = p_id;
-    SELECT queengate.audit_webhook(p_id, 'webhook_updated');
+    PERFORM queengate.audit_webhook(p_id, 'webhook_updated', c_old_url);
+END
 $$;
 
 CREATE OR REPLACE FUNCTION queengate.rotate_webhook_secret(p_id uuid, p_secret bytea) RETURNS void
@@ -128,14 +149,6 @@ LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     UPDATE queengate.webhooks SET paused_until = greatest(paused_until, now() + p_for) WHERE id = p_webhook AND url = p_url;
-$$;
-
--- webhook_host names a webhook in emails and events, since the rest of its URL may be a secret.
-CREATE OR REPLACE FUNCTION queengate.webhook_host(p_url text) RETURNS text
-LANGUAGE sql IMMUTABLE
-SET search_path = pg_catalog, pg_temp
-AS $$
-    SELECT coalesce(substring(p_url FROM '//(?:[^/?#]*@)?([^/?#]*)'), '')
 $$;
 
 -- disable_gone_webhook follows a 410. The monitor reports a cluster's webhook as a finding. Operators have no findings, so they are

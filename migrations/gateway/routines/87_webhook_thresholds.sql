@@ -5,7 +5,8 @@ LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     UPDATE queengate.webhooks SET thresholds = p_thresholds WHERE id = p_id;
-    SELECT queengate.audit(c.tenant_id, c.id, 'webhook_thresholds_set', p_id::text, p_thresholds)
+    SELECT queengate.audit(c.tenant_id, c.id, 'webhook_thresholds_set', p_id::text,
+        p_thresholds || jsonb_build_object('host', queengate.webhook_host(w.url)))
     FROM queengate.webhooks w JOIN queengate.clusters c ON c.id = w.cluster_id WHERE w.id = p_id;
 $$;
 

@@ -149,6 +149,7 @@ export interface AuditEntry {
   at: string;
   tenant?: string;
   cluster?: string;
+  cluster_id?: string;
   actor: string;
   actor_id?: string;
   actor_name?: string;

@@ -143,7 +143,7 @@ const sections: Section[] = [
       page('keys', 'API keys', 'admin', Keys),
       page('people', 'People', 'adminOrOwner', People),
       page('members', 'Members, owners and billing access', 'adminOrOwner', People, { partOf: 'people' }),
-      page('audit', 'Audit log', 'admin', AuditLog),
+      page('audit', 'Audit log', 'adminOrOwner', AuditLog),
     ],
   },
   {

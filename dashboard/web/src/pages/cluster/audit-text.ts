@@ -35,6 +35,7 @@ export function subjectOf(entry: AuditEntry) {
   const { meta, target, target_name } = entry;
   if (ofLogin(entry)) return target ? showName(target_name ?? '') : '(no matching account)';
   if ('summary' in meta) return `${String(meta.count)} requests, too many to list`;
+  if (entry.action.endsWith('_status_changed')) return `to ${inWords(target ?? '')}`;
   const name = ofQueues(entry)
     ? target
     : [target_name, meta.email, meta.name, target].find((t) => typeof t === 'string' && !isID(t));
@@ -80,19 +81,27 @@ function loginFacts({ count, method, second_factor, reason, client, clients = cl
 export function factsOf(entry: AuditEntry): string[] {
   if (ofLogin(entry)) return loginFacts(entry.meta);
   if (ofQueues(entry)) return queueFacts(entry.meta);
-  const { from, to, client, ...rest } = entry.meta;
+  const { from, to, client, url_changed, previous_host, ...rest } = entry.meta;
   if (entry.action === 'api_key_restricted') return [`${showRestriction(from)} → ${showRestriction(to)}`];
   const changes: string[] = [];
+  if (url_changed)
+    changes.push(
+      previous_host === rest.host
+        ? 'URL changed on the same host'
+        : `URL changed: ${show('', previous_host)} → ${show('', rest.host)}`,
+    );
   if (isObject(from) && isObject(to)) {
     for (const field of Object.keys({ ...from, ...to })) {
       const [before, after] = [show(field, from[field]), show(field, to[field])];
       if (before !== after) changes.push(`${labelOf(field)}: ${before} → ${after}`);
     }
   } else if (from !== undefined)
-    changes.push(to === undefined ? `Was ${show('', from)}` : `${show('', from)} → ${show('', to)}`);
+    changes.push(
+      to === undefined ? `Was ${show('', from).replaceAll('_', ' ')}` : `${show('', from)} → ${show('', to)}`,
+    );
   const others = Object.entries(rest).filter(
     ([field, value]) =>
-      !/^(name|email)$|(_id|prefix)$/.test(field) &&
+      !/^(name|email|host)$|(_id|prefix)$/.test(field) &&
       value !== null &&
       !isID(value) &&
       !isObject(value) &&

@@ -1,5 +1,5 @@
 import { admin, type AuditEntry } from '../../api/control';
-import { onOperatorPage } from '../../api/session';
+import { currentCluster, onOperatorPage } from '../../api/session';
 import { utc } from '../../lib/format';
 import { useParams, withQuery } from '../../lib/router';
 import { Dialog, Opens } from '../../ui/dialog';
@@ -7,7 +7,7 @@ import { Filters, Input } from '../../ui/form';
 import { Facts, CardPage } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
-import { Code, Time } from '../../ui/values';
+import { Badge, Code, Time } from '../../ui/values';
 import { actorOf, credentialOf, factsOf, inWords, subjectOf } from './audit-text';
 
 const clusterHeading = {
@@ -27,6 +27,10 @@ const scope: Column<AuditEntry> = {
   cell: (e) => [e.tenant, e.cluster].filter(Boolean).join(' / ') || '–',
 };
 
+/** Besides its own entries and the organization's, a cluster's log has those of deleted clusters. */
+const DeletedCluster = ({ of: { cluster, cluster_id } }: { of: AuditEntry }) =>
+  cluster_id && cluster_id !== currentCluster()?.id ? <Badge>Deleted cluster {cluster}</Badge> : null;
+
 export function AuditLog() {
   const global = onOperatorPage();
   const { q, actor, tenant, from, to } = useParams();
@@ -35,7 +39,7 @@ export function AuditLog() {
     <CardPage {...(global ? globalHeading : clusterHeading)}>
       <Filters>
         <Input name="q" label="Search" placeholder="Action or target" initial={q} />
-        <Input name="actor" label="Actor" placeholder="Email or key name" initial={actor} />
+        <Input name="actor" label="Actor" placeholder="Part of an email or key name" initial={actor} />
         {global && <Input name="tenant" label="Tenant" placeholder="All" initial={tenant} />}
         <Input name="from" label="From" type="datetime-local" initial={from} />
         <Input name="to" label="To" type="datetime-local" initial={to} />
@@ -50,7 +54,7 @@ export function AuditLog() {
             title: 'Action',
             cell: (e) => (
               <>
-                <strong>{inWords(e.action)}</strong> {subjectOf(e)}
+                <strong>{inWords(e.action)}</strong> {subjectOf(e)} {!global && <DeletedCluster of={e} />}
               </>
             ),
             note: (e) => factsOf(e).slice(0, factsShown).join(' · ') + (factsOf(e).length > factsShown ? ' · …' : ''),
