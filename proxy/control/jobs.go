@@ -70,7 +70,7 @@ func deleteCluster(c *call) (wire.Job, error) {
 	}
 	job, err := readJob(c, c.cluster)
 	if err == nil {
-		job.Warning, err = warnOfGainedRights(c)
+		job.Warning, err = warnOfDeletion(c)
 	}
 	return job, err
 }

@@ -91,7 +91,7 @@ func deleteOwnCluster(c *call, in wire.Confirmation) (wire.OwnCluster, error) {
 		err = scheduleDeletion(c, optionalID(c.cluster), cluster.Slug, in)
 	}
 	if cluster, err = edited(edit{c, err}, getOwnCluster); err == nil {
-		cluster.Warning, err = warnOfGainedRights(c)
+		cluster.Warning, err = warnOfDeletion(c)
 	}
 	return cluster, err
 }

@@ -22,7 +22,7 @@ type newClusterPreview struct {
 }
 
 type deletionPreview struct {
-	Warning     string `json:"warning,omitzero" doc:"Who would become an admin of every cluster."`
+	Warning     string `json:"warning,omitzero" doc:"Who would become an admin of every cluster, or no longer be invited."`
 	UndoWarning string `json:"undo_warning,omitzero" doc:"Who would not be an admin of every cluster after an undo."`
 	FreesPlace  bool   `json:"frees_place" doc:"The cluster is unused, so an owner's deletion would free its place at once."`
 }
@@ -34,7 +34,7 @@ func previewNewCluster(c *call) (out newClusterPreview, err error) {
 
 func previewDeletion(c *call) (deletionPreview, error) {
 	c.flushUsage()
-	return one[deletionPreview](c, "cluster", `SELECT queengate.rights_warning($1, $2, true, $3) AS warning,
+	return one[deletionPreview](c, "cluster", `SELECT `+deletionWarning+` AS warning,
 		queengate.rights_warning($1, $2, false, $3) AS undo_warning, queengate.may_release_cluster($2) AS frees_place`, c.tenant, c.cluster, c.seesUsers())
 }
 
@@ -43,9 +43,13 @@ func warnOfLostRights(c *call, cluster uuid.UUID) (string, error) {
 	return value[string](c, "", "SELECT queengate.rights_warning($1, $2, false, $3)", c.tenant, optionalID(cluster), c.seesUsers())
 }
 
-// warnOfGainedRights is about the deletion of the path's cluster.
-func warnOfGainedRights(c *call) (string, error) {
-	return value[string](c, "", "SELECT queengate.rights_warning($1, $2, true, $3)", c.tenant, c.cluster, c.seesUsers())
+const deletionWarning = `concat_ws('; ', nullif(queengate.rights_warning($1, $2, true, $3), ''),
+	CASE WHEN queengate.invites_newcomers($2) THEN 'single sign-on invites newcomers to this cluster, '
+		'and they get no invitation once it is deleted, unless an owner chooses another' END)`
+
+// warnOfDeletion says whose access the deletion of the path's cluster changes.
+func warnOfDeletion(c *call) (string, error) {
+	return value[string](c, "", "SELECT "+deletionWarning, c.tenant, c.cluster, c.seesUsers())
 }
 
 // seesUsers reports whether the caller may learn the addresses of all the tenant's users.

@@ -41,10 +41,12 @@ type ssoJoin struct {
 type ssoSettings struct {
 	RedirectURI    string            `json:"redirect_uri" doc:"Register it at the provider."`
 	LoginURL       string            `json:"login_url" doc:"Where members start to log in."`
+	Available      bool              `json:"available" etag:"-" doc:"The tenant has a provider, or a plan that includes one."`
 	Issuer         string            `json:"issuer,omitzero" doc:"This and the next fields are absent without a provider."`
 	ClientID       string            `json:"client_id,omitzero"`
 	RequiredClaims map[string]string `json:"required_claims,omitzero"`
 	Join           *ssoJoin          `json:"join,omitzero"`
+	JoinDeleted    bool              `json:"join_deleted,omitzero" doc:"The cluster of join was deleted, so newcomers get no invitation."`
 	Required       *bool             `json:"required,omitzero"`
 	LastError      *ssoError         `json:"last_error,omitzero" etag:"-" doc:"The last failed exchange since the settings were saved."`
 }
@@ -60,8 +62,12 @@ type ssoRule struct {
 
 func getSSO(c *call) (ssoSettings, error) {
 	s, err := one[ssoSettings](c, "tenant", `SELECT issuer, client_id, required_claims, required, last_error,
-			(SELECT json_build_object('cluster', slug, 'role', join_role) FROM queengate.clusters WHERE id = join_cluster) AS "join"
-		FROM queengate.tenants t LEFT JOIN queengate.sso_providers ON tenant_id = t.id WHERE t.id = $1`, c.tenant)
+			CASE WHEN j.id IS NOT NULL THEN json_build_object('cluster', j.slug, 'role', join_role) END AS "join",
+			join_role IS NOT NULL AND j.id IS NULL AS join_deleted,
+			s.id IS NOT NULL OR EXISTS (SELECT FROM queengate.clusters c JOIN queengate.plans p ON p.code = c.plan_code
+				WHERE c.tenant_id = $1 AND c.status <> 'deleting' AND p.features -> $2 = 'true') AS available
+		FROM queengate.tenants t LEFT JOIN queengate.sso_providers s ON s.tenant_id = t.id
+		LEFT JOIN queengate.clusters j ON j.id = join_cluster AND j.status <> 'deleting' WHERE t.id = $1`, c.tenant, wire.FeatureSSO)
 	s.LoginURL, s.RedirectURI = c.api.opts.Login.SSOAddresses(c.tenant)
 	return s, err
 }
@@ -72,15 +78,12 @@ func prepareSSO(c *call) error {
 	if err := c.resolvePath(); err != nil {
 		return err
 	}
-	var included bool
-	err := c.db.QueryRow(c.ctx, `SELECT EXISTS (SELECT FROM queengate.sso_providers WHERE tenant_id = $1)
-			OR EXISTS (SELECT FROM queengate.clusters c JOIN queengate.plans p ON p.code = c.plan_code
-				WHERE c.tenant_id = $1 AND c.status <> 'deleting' AND p.features -> $2 = 'true')`, c.tenant, wire.FeatureSSO).Scan(&included)
+	current, err := getSSO(c)
 	switch {
 	case err != nil:
 		return err
-	case !included:
-		return wire.Errorf(wire.FeatureGated, "no cluster of the organization has a plan that includes sso")
+	case !current.Available:
+		return wire.Errorf(wire.FeatureGated, "no cluster of the organization has a plan that includes single sign-on")
 	case in.Issuer == googleIssuer && in.RequiredClaims["hd"] == "":
 		return badField("required_claims", "every Google account has this issuer, so require your domain in the claim hd")
 	}

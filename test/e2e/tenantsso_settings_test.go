@@ -27,8 +27,9 @@ func TestTenantProviderSettings(t *testing.T) {
 	free, _ := op.newTenant()
 	id := op.get("/tenants/" + free).text("id")
 	base := op.proc.Credentials.GatewayURL + "/auth/sso/" + id
-	if got, want := strings.TrimSpace(string(op.get("/tenants/"+free+"/sso").body)), fmt.Sprintf(`{"redirect_uri":"%s/callback","login_url":"%[1]s/start"}`, base); got != want {
-		t.Errorf("without a provider: got %s, want %s", got, want)
+	unset := fmt.Sprintf(`{"redirect_uri":"%s/callback","login_url":"%[1]s/start","available":false}`, base)
+	if got := strings.TrimSpace(string(op.get("/tenants/" + free + "/sso").body)); got != unset {
+		t.Errorf("without a provider: got %s, want %s", got, unset)
 	}
 	ssoTenant{op: op, slug: free, provider: p}.configure(403, nil).has(`{"code": "feature_gated"}`)
 	op.want(404, "DELETE /tenants/"+free+"/sso", nil)

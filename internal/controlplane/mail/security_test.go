@@ -48,8 +48,6 @@ func TestChangesToALoginAreMailedToItsUser(t *testing.T) {
 		{"revoke_user_tokens(u.email)", "Your sessions and tokens were revoked"},
 		{"set_operator(u.email, true)", "You were made an operator"},
 		{"set_operator(u.email, false)", "You are no longer an operator"},
-		{"grant_cluster_role(c.id, u.email, 'producer')", "You were given the role producer on the cluster acme"},
-		{"set_member_roles(c.id, u.id, '{producer}')", "You no longer have the role viewer on the cluster acme"},
 		{"add_owner(u.tenant_id, u.id)", "You were made an owner of acme"},
 		{"remove_owner(u.tenant_id, u.id)", "You are no longer an owner of acme"},
 		{"revoke_cluster_role(c.id, u.email)", "You were removed from the cluster acme"},
@@ -61,6 +59,23 @@ func TestChangesToALoginAreMailedToItsUser(t *testing.T) {
 	}
 	s.change("ann", "vic", "delete_user(u.id)")
 	s.wantBody(s.wantMail("vic: Security notice: Your login was deleted"), "By: the operator") // ann is not of vic's tenant
+}
+
+func TestAChangeOfRolesIsMailedAsOneNotice(t *testing.T) {
+	s := newSecurityServer(t)
+	for _, step := range [][2]string{
+		{"grant_cluster_role(c.id, u.email, 'producer')", "Your role on the cluster acme was changed from viewer to producer and viewer"},
+		{"revoke_cluster_role(c.id, u.email, 'producer')", "Your role on the cluster acme was changed from producer and viewer to viewer"},
+		{"set_member_roles(c.id, u.id, '{admin}')", "Your role on the cluster acme was changed from viewer to admin"},
+		{"set_member_roles(c.id, u.id, '{producer,consumer}')", "Your role on the cluster acme was changed from admin to consumer and producer"},
+		{"set_member_roles(c.id, u.id, '{}')", "You were removed from the cluster acme, and have no role left in acme"},
+		{"set_member_roles(c.id, u.id, '{producer,consumer}')", "You were given the roles consumer and producer on the cluster acme"},
+	} {
+		s.change("ann", "vic", step[0])
+		s.wantMail("vic: Security notice: " + step[1])
+	}
+	s.change("ann", "vic", "set_member_roles(c.id, u.id, '{consumer,producer}')")
+	s.wantMail()
 }
 
 func TestARemovedFounderHearsThatTheAccountIsClosed(t *testing.T) {
@@ -151,7 +166,7 @@ func TestAFloodOfChangesIsBoundedAndHidesNothing(t *testing.T) {
 	toggle()
 	s.wantMail()
 	s.query("UPDATE queengate.mailboxes SET due_at = due_at - interval '1 hour' RETURNING ''")
-	s.wantBody(s.wantMail("vic: Security notice: You no longer have the role producer on the cluster acme (and 4 more)"),
+	s.wantBody(s.wantMail("vic: Security notice: Your role on the cluster acme was changed from producer to viewer (and 2 more)"),
 		"A new password", "By: you, or", "more than once")
 
 	s.change("vic", "vic", "set_password(u.id, repeat('m', 20), NULL)")

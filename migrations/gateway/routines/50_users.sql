@@ -94,6 +94,13 @@ BEGIN
 END
 $$;
 
+CREATE OR REPLACE FUNCTION queengate.roles_of(p_user uuid, p_cluster uuid) RETURNS text[]
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT ARRAY(SELECT role::text FROM queengate.cluster_roles WHERE user_id = p_user AND cluster_id = p_cluster ORDER BY 1)
+$$;
+
 -- revoke_cluster_role takes one role, or all with NULL. It raises when there was none to take. Roles that the user's tokens
 -- state of the cluster end with it: from then on such a token has those that the user holds. Only an operator can take an
 -- owner's admin role, which ends the ownership too. The billing role ends with a user's last role on any cluster.

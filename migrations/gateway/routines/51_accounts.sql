@@ -139,9 +139,12 @@ BEGIN
         RAISE EXCEPTION 'cannot remove the last admin of cluster %; add another admin first', v_cluster.slug
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
+    PERFORM set_config('queengate.role_change', -- for role_notice
+        jsonb_build_object('from', queengate.roles_of(p_user, p_cluster), 'to', p_roles)::text, true);
     PERFORM queengate.grant_cluster_role(p_cluster, v_email, role) FROM unnest(p_roles) role;
     PERFORM queengate.revoke_cluster_role(p_cluster, v_email, role) FROM queengate.cluster_roles
         WHERE cluster_id = p_cluster AND user_id = p_user AND role <> ALL (p_roles);
+    PERFORM set_config('queengate.role_change', '', true);
     -- An older invitation must not undo this change.
     DELETE FROM queengate.login_links WHERE cluster_id = p_cluster AND email = v_email;
 END

@@ -91,6 +91,14 @@ AS $$
         SELECT tenant_id FROM queengate.sso_providers WHERE tenant_id = p_tenant AND id = p_provider FOR NO KEY UPDATE SKIP LOCKED)
 $$;
 
+-- invites_newcomers reports whether single sign-on invites people without an account to the cluster.
+CREATE OR REPLACE FUNCTION queengate.invites_newcomers(p_cluster uuid) RETURNS boolean
+LANGUAGE sql STABLE
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.sso_providers WHERE join_cluster = p_cluster)
+$$;
+
 -- needs_sso reports whether the user can log in only through their tenant's provider.
 CREATE OR REPLACE FUNCTION queengate.needs_sso(p_user uuid) RETURNS boolean
 LANGUAGE sql STABLE

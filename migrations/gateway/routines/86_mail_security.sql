@@ -1,6 +1,35 @@
 -- Security emails tell people of the audit entries that affect their login or their rights. They follow from the entry, so every API,
 -- command and routine causes them. A queued one has only an address, so it outlasts its user and no setting applies to it.
 
+-- role_notice words a granted or revoked role. set_member_roles writes an entry for each role, and only its last one gets a notice,
+-- which describes the whole change.
+CREATE OR REPLACE FUNCTION queengate.role_notice(
+    p_entry queengate.operations, p_user uuid, p_tenant text, p_cluster text, p_gain_is_news boolean) RETURNS text
+LANGUAGE plpgsql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    c_change CONSTANT jsonb := nullif(current_setting('queengate.role_change', true), '');
+    c_roles  CONSTANT text[] := queengate.roles_of(p_user, p_entry.cluster_id);
+    c_before CONSTANT text[] := ARRAY(SELECT jsonb_array_elements_text(
+        coalesce(c_change -> 'from', to_jsonb(array_remove(c_roles, p_entry.meta ->> 'role')) || coalesce(p_entry.meta -> 'roles', '[]'))) ORDER BY 1);
+    c_after  CONSTANT text := array_to_string(c_roles, ' and ');
+BEGIN
+    IF NOT (c_change -> 'to' @> to_jsonb(c_roles) AND c_change -> 'to' <@ to_jsonb(c_roles)) THEN
+        RETURN NULL;
+    ELSIF c_roles @> c_before AND (NOT p_gain_is_news OR queengate.is_owner(p_user)) THEN
+        RETURN NULL;
+    ELSIF c_before = '{}' THEN
+        RETURN format('You were given the role%s %s on the cluster %s', CASE WHEN cardinality(c_roles) > 1 THEN 's' END, c_after, p_cluster);
+    ELSIF c_roles <> '{}' THEN
+        RETURN format('Your role on the cluster %s was changed from %s to %s', p_cluster, array_to_string(c_before, ' and '), c_after);
+    ELSIF EXISTS (SELECT FROM queengate.cluster_roles WHERE user_id = p_user) THEN
+        RETURN format('You were removed from the cluster %s', p_cluster);
+    END IF;
+    RETURN format('You were removed from the cluster %s, and have no role left in %s', p_cluster, p_tenant);
+END
+$$;
+
 -- personal_notice words an entry whose target is p_user, or returns NULL if it is not mailed. Notices become subjects, so they contain no
 -- name that a user has chosen, except for a slug.
 CREATE OR REPLACE FUNCTION queengate.personal_notice(p_entry queengate.operations, p_user queengate.users, p_tenant text, p_cluster text) RETURNS text
@@ -10,7 +39,6 @@ AS $$
 DECLARE
     -- A new right is no news to someone who has just accepted it, or whose login is still being set up.
     c_gain_is_news CONSTANT boolean := (queengate.can_log_in(p_user) OR queengate.sso_linked(p_user.id)) AND p_entry.actor_id IS DISTINCT FROM p_user.id::text;
-    c_clusters     CONSTANT uuid[] := ARRAY(SELECT cluster_id FROM queengate.cluster_roles WHERE user_id = p_user.id);
 BEGIN
     RETURN CASE p_entry.action
         WHEN 'password_changed' THEN CASE WHEN p_user.password_hash IS NULL THEN 'Your password was removed in favor of single sign-on'
@@ -29,12 +57,8 @@ BEGIN
         WHEN 'owner_removed' THEN format('You are no longer an owner of %s', p_tenant)
         WHEN 'billing_role_granted' THEN CASE WHEN c_gain_is_news THEN format('You were given the billing role of %s', p_tenant) END
         WHEN 'billing_role_revoked' THEN format('You no longer have the billing role of %s', p_tenant)
-        WHEN 'cluster_role_granted' THEN CASE WHEN c_gain_is_news AND NOT queengate.is_owner(p_user.id)
-            THEN format('You were given the role %s on the cluster %s', p_entry.meta ->> 'role', p_cluster) END
-        WHEN 'cluster_role_revoked' THEN CASE
-            WHEN p_entry.cluster_id = ANY (c_clusters) THEN format('You no longer have the role %s on the cluster %s', p_entry.meta #>> '{roles,0}', p_cluster)
-            WHEN c_clusters = '{}' THEN format('You were removed from the cluster %s, and have no role left in %s', p_cluster, p_tenant)
-            ELSE format('You were removed from the cluster %s', p_cluster) END
+        WHEN 'cluster_role_granted' THEN queengate.role_notice(p_entry, p_user.id, p_tenant, p_cluster, c_gain_is_news)
+        WHEN 'cluster_role_revoked' THEN queengate.role_notice(p_entry, p_user.id, p_tenant, p_cluster, c_gain_is_news)
     END;
 END
 $$;
@@ -46,7 +70,9 @@ LANGUAGE plpgsql STABLE
 SET search_path = pg_catalog, pg_temp SET timezone = 'UTC'
 AS $$
 DECLARE
-    c_date CONSTANT text := 'FMDD FMMonth YYYY "at" HH24:MI "UTC"';
+    c_date      CONSTANT text := 'FMDD FMMonth YYYY "at" HH24:MI "UTC"';
+    c_newcomers CONSTANT text := CASE WHEN starts_with(p_entry.action, 'cluster_') AND queengate.invites_newcomers(p_entry.cluster_id)
+        THEN '. Single sign-on invites newcomers to this cluster. They get no invitation once it is deleted, unless an owner chooses another' END;
 BEGIN
     RETURN CASE p_entry.action
         WHEN 'tenant_deletion_scheduled' THEN format('The account of %s was closed. Its data and your login will be deleted on %s, unless an owner reopens it',
@@ -61,10 +87,10 @@ BEGIN
         WHEN 'sso_requirement_set' THEN format('%s %s requires single sign-on', p_tenant, CASE p_entry.meta ->> 'to' WHEN 'true' THEN 'now' ELSE 'no longer' END)
         WHEN 'billing_role_enabled' THEN format('Only owners and members with the billing role now manage the billing of %s', p_tenant)
         WHEN 'billing_role_disabled' THEN format('Owners and admins of all clusters now manage the billing of %s', p_tenant)
-        WHEN 'cluster_deletion_scheduled' THEN format('The deletion of the cluster %s was requested. An owner can undo it until %s',
-            p_cluster, to_char((p_entry.meta ->> 'delete_at')::timestamptz, c_date))
+        WHEN 'cluster_deletion_scheduled' THEN format('The deletion of the cluster %s was requested. An owner can undo it until %s%s',
+            p_cluster, to_char((p_entry.meta ->> 'delete_at')::timestamptz, c_date), c_newcomers)
         WHEN 'cluster_deletion_undone' THEN format('The deletion of the cluster %s was undone', p_cluster)
-        WHEN 'cluster_status_changed' THEN CASE p_entry.target WHEN 'deleting' THEN format('The cluster %s is being deleted', p_cluster) END
+        WHEN 'cluster_status_changed' THEN CASE p_entry.target WHEN 'deleting' THEN format('The cluster %s is being deleted%s', p_cluster, c_newcomers) END
     END;
 END
 $$;

@@ -26,7 +26,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     IF current_setting('queengate.require_payment', true) = 'true' AND queengate.needs_payment(p_tenant, p_plan) THEN
-        RAISE EXCEPTION 'this would start charging tenant % for plan %, but the tenant has no external_id; set one first',
+        RAISE EXCEPTION 'this would start charging tenant % for plan %, but the tenant has no external ID; set one first',
             (SELECT slug FROM queengate.tenants WHERE id = p_tenant), p_plan USING ERRCODE = 'QG402';
     END IF;
 END
