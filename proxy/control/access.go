@@ -18,6 +18,7 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -193,7 +194,7 @@ func (c *call) authenticateClusterKey(rt *route) error {
 	case !shared && (host == nil || host.ID != own.ID), ref != "" && ref != own.Slug && asID(ref) != own.ID:
 		return errNoRole
 	case own.Status == plans.Suspended && !rt.whileSuspended, own.Status == plans.Deleting:
-		return &wire.Error{Code: wire.ClusterSuspended}
+		return closedError(own.Status)
 	}
 	switch {
 	case rt.keyManagers && p.Key.Scopes.Has(plans.ScopeKeys):
@@ -216,7 +217,7 @@ func (c *call) authenticateToken() error {
 		return err
 	}
 	if cluster.Status == plans.Suspended || cluster.Status == plans.Deleting {
-		return &wire.Error{Code: wire.ClusterSuspended}
+		return closedError(cluster.Status)
 	}
 	c.tenant, c.cluster, c.caller.token = cluster.TenantID, cluster.ID, true
 	return c.spendBudget(cluster.ID)
@@ -302,13 +303,14 @@ func (c *call) authorizeConsole() error {
 		return err
 	}
 	var roles []string
-	var tenantAdmin, suspended bool
-	var reason string
-	err := c.db.QueryRow(c.ctx, `SELECT t.id, ARRAY[c.status, t.status] && '{suspended,deleting}', coalesce(queengate.cluster_status_reason(c, t), ''),
+	var tenantAdmin bool
+	var status, reason string
+	err := c.db.QueryRow(c.ctx, `SELECT t.id, queengate.effective_status(c.status, t.status),
+			coalesce(queengate.cluster_status_reason(c, t), ''),
 			ARRAY(SELECT role FROM queengate.cluster_roles WHERE user_id = $2 AND cluster_id = c.id),
 			queengate.administers_tenant($2)
 		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id WHERE c.id = $1`,
-		c.cluster, c.caller.user).Scan(&c.tenant, &suspended, &reason, &roles, &tenantAdmin)
+		c.cluster, c.caller.user).Scan(&c.tenant, &status, &reason, &roles, &tenantAdmin)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return errNoRole
 	} else if err != nil {
@@ -323,8 +325,8 @@ func (c *call) authorizeConsole() error {
 		c.caller.role, highest = roleTenantAdmin, plans.RoleAdmin
 	case highest == plans.RoleNone:
 		return errNoRole
-	case suspended && !c.route.whileSuspended:
-		return c.suspendedError(reason)
+	case plans.ParseStatus(status) >= plans.Suspended && !c.route.whileSuspended:
+		return c.suspendedError(plans.ParseStatus(status), reason)
 	case tenantAdmin && highest == plans.RoleAdmin: // a released cluster keeps its own admins
 		c.caller.role = roleTenantAdmin
 	case highest == plans.RoleAdmin:
@@ -343,15 +345,22 @@ func (c *call) authorizeConsole() error {
 	return nil
 }
 
+// closedError returns a copy of the queue routes' refusal for a cluster that is suspended or being deleted.
+func closedError(status plans.Status) *wire.Error {
+	return new(*quota.CheckState(status, wire.FlowRead))
+}
+
 // suspendedError is for members. An API key does not learn the reason, which may concern money.
-func (c *call) suspendedError(reason string) error {
+func (c *call) suspendedError(status plans.Status, reason string) error {
 	var members []string
 	for _, m := range [][2]string{{`"status_reason":`, reason}, {`"support_url":`, c.api.opts.SupportURL}} {
 		if m[1] != "" {
 			members = append(members, string(wire.AppendString([]byte(m[0]), m[1])))
 		}
 	}
-	return &wire.Error{Code: wire.ClusterSuspended, Members: strings.Join(members, ",")}
+	refusal := closedError(status)
+	refusal.Members = strings.Join(members, ",")
+	return refusal
 }
 
 // authorizeOwner selects the owner's tenant. A cluster that the request names must belong to it. An operator has to name one.

@@ -23,7 +23,7 @@ var codeFixes = map[wire.Code]string{
 	wire.Forbidden:        "Use a credential of this cluster that has the route's scope or role, from an address that it allows.",
 	wire.ClusterUnknown:   "Send the request to the cluster's own host or to a shared host.",
 	wire.FeatureGated:     "Ask the operator for a plan that includes the feature.",
-	wire.ClusterSuspended: "Ask the operator to reactivate the cluster or its tenant.",
+	wire.ClusterSuspended: "Ask the operator to reactivate the cluster or its tenant. That is not possible once its deletion has begun.",
 	wire.PushBlocked:      "Ask the operator to reactivate the cluster or its tenant. Consuming still works.",
 	wire.ExportOnly:       "Ask the operator to reactivate the cluster or its tenant, or an owner to undo its deletion. Reading and deleting still work.",
 	wire.RateLimited:      "Retry after Retry-After. If the cluster is paused, ask the operator to resume it.",

@@ -27,10 +27,11 @@ export function Notice({
   );
 }
 
-const explain = (error: ApiError) =>
-  error.code === 'cluster_suspended'
-    ? 'The cluster is suspended. An operator can reactivate it.'
-    : error.message.replace(/^[a-z]+ /, sentence);
+function explain({ code, message }: ApiError) {
+  const text = message.replace(/^[a-z]+ /, sentence);
+  // A cluster that is being deleted has the same code.
+  return code === 'cluster_suspended' && text.endsWith('suspended') ? `${text}. An operator can reactivate it.` : text;
+}
 
 export function Failure({ error, retry, children }: RenderableProps<{ error: ApiError; retry?: () => void }>) {
   return (
