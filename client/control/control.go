@@ -49,6 +49,9 @@ type Options struct {
 	// Token, if set, replaces Key with a cluster's API key or token that may change. It is called for every request. After
 	// a 401, the request is repeated once if it returns another.
 	Token func(ctx context.Context) (string, error)
+
+	// OnWarning, if set, receives the server's warnings about requests that succeeded, such as a setting without effect.
+	OnWarning func(text string)
 }
 
 // Client calls the admin API. It is safe for concurrent use.
@@ -57,6 +60,7 @@ type Client struct {
 	base, key string
 	cluster   string
 	token     func(context.Context) (string, error)
+	onWarning func(string)
 }
 
 // New returns a client without contacting the server.
@@ -66,7 +70,7 @@ func New(o Options) (*Client, error) {
 		return nil, errors.New("control: URL: want http(s)://host[:port]")
 	}
 	c := &Client{http: *cmp.Or(o.HTTPClient, http.DefaultClient), base: u.Scheme + "://" + u.Host}
-	c.key, c.cluster, c.token = o.Key, o.Cluster, o.Token
+	c.key, c.cluster, c.token, c.onWarning = o.Key, o.Cluster, o.Token, o.OnWarning
 	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return c, nil
 }
@@ -295,6 +299,11 @@ func (c *Client) send(req *http.Request, out any) (etag string, err error) {
 		return "", err
 	}
 	defer resp.Body.Close()
+	if c.onWarning != nil {
+		for _, text := range wire.ParseWarnings(resp.Header.Get(wire.HeaderWarning)) {
+			c.onWarning(text)
+		}
+	}
 	body := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes))
 	if resp.StatusCode/100 != 2 {
 		seconds, _ := strconv.Atoi(resp.Header.Get(wire.HeaderRetryAfter))

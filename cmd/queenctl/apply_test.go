@@ -146,7 +146,7 @@ func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 		"slug: $, schedules: [{name: s, payload: !env [HOME]}]":              "tag !env is not supported",
 		"slug: $, keys: [{name: k, secret: qk_live_x}]":                      `unknown field "secret"`,
 		"slug: $, keys: [{name: k, only: {produce: [a b]}}]":                 "looks like several entries",
-		"slug: $, keys: [{name: k, scopes: [admin], only: {kv: [a]}}]":       "cannot be combined with admin",
+		"slug: $, keys: [{name: k, scopes: [admin], only: {kv: [a]}}]":       "cannot be combined with the scope admin",
 	} {
 		_, stderr, status := c.config("plans: [{code: $}]\nclusters:\n- {"+entry+"}").run("apply", "-f", "-", "--yes")
 		if status != exitFailure || !strings.Contains(stderr, "-: line 3: ") || !strings.Contains(stderr, want) || strings.Contains(stderr, "qk_") {

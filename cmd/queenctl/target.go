@@ -246,7 +246,7 @@ func (a *app) admin() (*control.Client, error) {
 	if t.OperatorKey == "" {
 		return nil, errors.New("this command needs an operator key: pass --operator-key or save it with 'queenctl context set'")
 	}
-	return control.New(control.Options{URL: cmp.Or(t.AdminURL, t.URL), Key: t.OperatorKey, HTTPClient: h})
+	return control.New(control.Options{URL: cmp.Or(t.AdminURL, t.URL), Key: t.OperatorKey, HTTPClient: h, OnWarning: a.warnOnce()})
 }
 
 // adminOrTenant is admin for the commands that also work with a cluster's API key. An operator key takes precedence.
@@ -271,7 +271,7 @@ func (a *app) controlClient(takesToken bool) (*control.Client, error) {
 		return nil, errors.New("the key (--key, --key-file, their variables or the context) is malformed: " +
 			"it must start with qk_ or be a JWT; an operator key goes in --operator-key")
 	}
-	o := control.Options{URL: t.URL, Key: t.Key, Cluster: t.Cluster, HTTPClient: h}
+	o := control.Options{URL: t.URL, Key: t.Key, Cluster: t.Cluster, HTTPClient: h, OnWarning: a.warnOnce()}
 	if t.KeyFile != "" {
 		o.Token = a.keyFile.current
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"strings"
+	"sync"
 )
 
 // warningPrinter is the SDK's log handler. It prints the server's warnings, which the SDK logs with their link to the
@@ -21,4 +22,14 @@ func (p warningPrinter) Handle(_ context.Context, r slog.Record) error {
 		p.a.notef("Warning: %s", text)
 	}
 	return nil
+}
+
+// warnOnce returns a function that prints each distinct warning of the admin API. A preview and its change have the same ones.
+func (a *app) warnOnce() func(text string) {
+	var seen sync.Map
+	return func(text string) {
+		if _, repeated := seen.LoadOrStore(text, true); !repeated {
+			a.notef("Warning: %s", text)
+		}
+	}
 }

@@ -53,7 +53,7 @@ func TestWebhookCommandsWorkWithATenantsKey(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	key := decode[wire.APIKey](c, "keys", "create", c.cluster, "hooks", "--scopes", "webhooks").Key
-	c.fails("cannot be combined with webhooks", "keys", "create", c.cluster, "narrow", "--scopes", "webhooks", "--only-produce", "q")
+	c.fails("cannot be combined with the scope webhooks", "keys", "create", c.cluster, "narrow", "--scopes", "webhooks", "--only-produce", "q")
 	// An explicit address bypasses the context, which has the operator's key.
 	c.env["QUEENCTL_KEY"] = c.ok("keys", "create", c.cluster, "admin", "--scopes", "admin,keys")
 	c.env["QUEENCTL_URL"] = stack.Shared(t).Up.Credentials.GatewayURL

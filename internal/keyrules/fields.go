@@ -34,11 +34,11 @@ func CheckRestriction(field string, only *wire.Restriction, rights []string) *Vi
 	case only == nil:
 		return nil
 	case slices.Contains(rights, "admin"):
-		return violation(field, "cannot be combined with admin")
+		return violation(field, "cannot be combined with the scope admin")
 	case slices.Contains(rights, "webhooks"):
-		return violation(field, "cannot be combined with webhooks, whose events name all queues")
+		return violation(field, "cannot be combined with the scope webhooks, whose events name all queues")
 	case HasScope(rights, "audit"), HasScope(rights, "usage"), HasScope(rights, "billing"):
-		return violation(field, "cannot be combined with audit, usage or billing, which cover all queues")
+		return violation(field, "cannot be combined with the scopes audit, usage or billing, which cover all queues")
 	case len(only.Produce)+len(only.Consume)+len(only.KV) == 0:
 		return violation(field, "allows nothing; give a pattern in produce, consume or kv, or leave the field out")
 	}
@@ -56,6 +56,26 @@ func CheckRestriction(field string, only *wire.Restriction, rights []string) *Vi
 				return violation(at, "expected a namespace or its prefix: up to 64 of a-z, 0-9, '.', '_' and '-', starting with a letter or digit")
 			}
 		}
+	}
+	return nil
+}
+
+// UnusedList returns a list of a valid restriction that the scopes and roles in rights cannot use, or nil. A credential that can
+// read may list queues only to watch them, unless that leaves its other scope without any queue.
+func UnusedList(field string, only *wire.Restriction, rights []string) *Violation {
+	if only == nil {
+		return nil
+	}
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(rights, func(right string) bool { return slices.Contains(names, right) })
+	}
+	produces, consumes := has("produce", "producer"), has("consume", "consumer")
+	reads := has("read", "read:payload", "viewer", "producer", "consumer")
+	switch {
+	case len(only.Produce) > 0 && !produces && (!reads || consumes && len(only.Consume) == 0):
+		return violation(field+".produce", "allows no push without the scope produce")
+	case len(only.Consume) > 0 && !consumes && (!reads || produces && len(only.Produce) == 0):
+		return violation(field+".consume", "allows no pop without the scope consume")
 	}
 	return nil
 }

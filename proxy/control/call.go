@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/wire"
 )
 
 const (
@@ -46,6 +48,7 @@ type call struct {
 
 	db        querier // the transaction of a write, otherwise the pool
 	committed []func()
+	warnings  []string // quoted for the header; see warn
 }
 
 // afterCommit schedules f to run between the commit and the encoding of the response.
@@ -85,6 +88,9 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, console bool, method
 		return
 	}
 	w.Header().Set("ETag", res.ETag)
+	if len(c.warnings) > 0 {
+		w.Header().Set(wire.HeaderWarning, strings.Join(c.warnings, ", "))
+	}
 	if res.replayed {
 		w.Header().Set("Idempotent-Replayed", "true")
 	}

@@ -49,6 +49,9 @@ func checkLimits(c *call, field string, limits, base wire.Limits, names []string
 	}
 	_, err = c.db.Exec(c.ctx,
 		"SELECT queengate.check_plan(jsonb_populate_record(NULL::queengate.plans, coalesce($1::jsonb, '{}') || $2::jsonb))", base, limits)
+	if err == nil {
+		return warnOfUnusedBursts(c, field, limits, base)
+	}
 	if pe, ok := errors.AsType[*pgconn.PgError](err); ok {
 		field = joinField(field, blame(pe.Message, limits))
 	}

@@ -64,7 +64,7 @@ func checkRule(c *call, field string, r wire.ClaimRule) error {
 			return badField(name, "give either value or prefix")
 		}
 	}
-	if err := checkRestriction(field+".only", r.Only, slices.Concat(r.Roles, r.Scopes)); err != nil {
+	if err := checkRestriction(c, field+".only", r.Only, slices.Concat(r.Roles, r.Scopes)); err != nil {
 		return err
 	}
 	return checkLimits(c, field+".limits", r.Limits, nil, keyrules.LimitNames)

@@ -69,7 +69,10 @@ func createKey(c *call, in wire.APIKeyCreate) (wire.APIKey, error) {
 	if bad != nil {
 		return wire.APIKey{}, invalid(bad)
 	}
-	if err := cmp.Or(checkYear("not_before", in.NotBefore), checkExpiry(in.ExpiresAt), checkRestriction("only", in.Only, in.Scopes)); err != nil {
+	if err := cmp.Or(checkYear("not_before", in.NotBefore), checkExpiry(in.ExpiresAt)); err != nil {
+		return wire.APIKey{}, err
+	}
+	if err := checkRestriction(c, "only", in.Only, in.Scopes); err != nil {
 		return wire.APIKey{}, err
 	}
 	if in.NotBefore != nil && in.ExpiresAt != nil && !in.ExpiresAt.After(*in.NotBefore) {
@@ -143,7 +146,7 @@ func patchKey(c *call, in wire.APIKeyPatch) (wire.APIKey, error) {
 		return wire.APIKey{}, badField("only", "cannot be combined with unrestricted")
 	}
 	key, err := getManagedKey(c)
-	if err := cmp.Or(err, checkRestriction("only", in.Only, key.Scopes)); err != nil {
+	if err := cmp.Or(err, checkRestriction(c, "only", in.Only, key.Scopes)); err != nil {
 		return key, err
 	}
 	e := edit{c, setKeyLimits(c, key, in.Limits)}

@@ -13,6 +13,12 @@ func invalid(v *keyrules.Violation) error {
 	return fieldError(wire.InvalidRequest, v.Field, v.Reason)
 }
 
-func checkRestriction(field string, only *wire.Restriction, rights []string) error {
-	return invalid(keyrules.CheckRestriction(field, only, rights))
+func checkRestriction(c *call, field string, only *wire.Restriction, rights []string) error {
+	if bad := keyrules.CheckRestriction(field, only, rights); bad != nil {
+		return invalid(bad)
+	}
+	if unused := keyrules.UnusedList(field, only, rights); unused != nil {
+		return c.warn(unused.Field, unused.Reason)
+	}
+	return nil
 }

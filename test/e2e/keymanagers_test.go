@@ -23,7 +23,8 @@ func TestEditingAKeysRestriction(t *testing.T) {
 	op := shared(t).asOperator(t)
 	slug, _ := op.newTenant()
 	keys := "/clusters/" + slug + "/keys"
-	op.want(400, "PATCH "+keys+"/"+op.get(keys).column("id")[0], `{"only": {"kv": ["a"]}}`).has(`{"error": "only: cannot be combined with admin"}`)
+	op.want(400, "PATCH "+keys+"/"+op.get(keys).column("id")[0], `{"only": {"kv": ["a"]}}`).
+		has(`{"error": "only: cannot be combined with the scope admin"}`)
 	old := op.want(201, "POST "+keys, `{"name": "app", "scopes": ["produce"]}`)
 	rotated := op.want(201, "POST "+keys+"/"+old.text("id")+"/rotate", nil)
 	patch := "PATCH " + keys + "/" + rotated.text("id")
