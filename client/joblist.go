@@ -26,6 +26,9 @@ type JobPage struct {
 	Jobs       []ListedJob     `json:"jobs"`
 	NextCursor string          `json:"nextCursor,omitempty"` // "" on the last page
 
+	// Paused means that the group is paused on the queue, and gets none of its jobs.
+	Paused bool `json:"paused,omitempty"`
+
 	// WaitingFor names the queue options that keep the group from getting its due jobs. Only the first page has it.
 	WaitingFor []wire.JobWait `json:"waitingFor,omitempty"`
 }

@@ -17,6 +17,8 @@ type Delivery struct {
 
 	// Suspect is as in [JobState].
 	Suspect bool `json:"suspect,omitempty"`
+	// Paused means that the group is paused on the queue, so no poll gets the message.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // BlockedPartition is a partition on which a group cannot advance, because the message at Offset has failed, waits for a

@@ -10,10 +10,15 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// groupIsPaused is a column for the partition p and the cursor k.
+const groupIsPaused = `EXISTS (SELECT FROM queen.paused_groups z
+    WHERE z.queue_id = p.queue_id AND z.consumer_group = k.consumer_group OFFSET 0) AS paused`
+
 // No lock. Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey, log_segments_pkey.
 var (
 	blockedPartitions = statement(`SELECT queen.pending_since(b.id, b.blocked_at - 1), b.* FROM (
-    SELECT count(*) OVER (), q.name AS queue, p.name, p.id, p.uid, k.consumer_group, s.blocked_at, c.pending - (s.blocked_at - c.first_pending), d.*
+    SELECT count(*) OVER (), q.name AS queue, p.name, p.id, p.uid, k.consumer_group, s.blocked_at,
+           c.pending - (s.blocked_at - c.first_pending), d.*, ` + groupIsPaused + `
     FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id,
          queen.cursor_summary(k, p) s, queen.own_job_counts(k, p, k.consumer_group, p.log_start) c,
          queen.job_delivery(k, p.log_start, s.blocked_at) d
@@ -21,14 +26,15 @@ var (
     ORDER BY d.attempts DESC, q.name, p.name, k.consumer_group LIMIT $4
 ) b ORDER BY b.attempts DESC, b.queue, b.name, b.consumer_group`)
 
-	messageDeliveries = statement(`SELECT k.consumer_group, d.*
+	messageDeliveries = statement(`SELECT k.consumer_group, d.*, ` + groupIsPaused + `
 FROM queen.log_partitions p JOIN queen.log_consumers k ON k.partition_id = p.id, queen.job_delivery(k, p.log_start, $2) d
 WHERE p.id = $1 AND queen.owns_queue($3, p.queue_id) AND $2 >= p.log_start AND NOT queen.is_finished(k, $2)`)
 )
 
-// scanDelivery reads a row that ends with the columns of queen.job_delivery.
+// scanDelivery reads a row that ends with the columns of queen.job_delivery and groupIsPaused.
 func scanDelivery(rows pgx.Rows, d *wire.Delivery, before ...any) error {
-	err := rows.Scan(append(before, &d.Deliveries, &d.Failures, &d.LastError, &d.RetryAt, &d.LeaseExpiresAt, &d.Next, &d.Suspect)...)
+	err := rows.Scan(append(before, &d.Deliveries, &d.Failures, &d.LastError, &d.RetryAt, &d.LeaseExpiresAt, &d.Next, &d.Suspect,
+		&d.Paused)...)
 	d.RetryAt, d.LeaseExpiresAt = inMillis(d.RetryAt), inMillis(d.LeaseExpiresAt)
 	return err
 }

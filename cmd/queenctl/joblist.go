@@ -68,8 +68,11 @@ func jobRows(page *client.JobPage) (rows []row) {
 	return rows
 }
 
-// noteWaits names the queue options and holds that keep a group from getting its due jobs.
+// noteWaits names the pause, queue options and holds that keep a group from getting its due jobs.
 func (a *app) noteWaits(page *client.JobPage) {
+	if page.Paused {
+		a.notef("The group %q is paused, so it gets no jobs. See: queenctl groups resume --help", page.Group)
+	}
 	for _, w := range page.WaitingFor {
 		until := ""
 		if w.Until != nil {

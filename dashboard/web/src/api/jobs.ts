@@ -20,6 +20,7 @@ export interface JobPage {
   consumerGroup: string;
   consumerGroups: string[];
   unordered: boolean;
+  paused?: boolean;
   /** Only on the first page. */
   counts?: Partial<Record<string, number>> | null;
   waitingFor?: JobWait[];

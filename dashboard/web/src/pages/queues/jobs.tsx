@@ -90,6 +90,12 @@ export function QueueJobs({ of: { name: queue, totals, partitions } }: { of: Que
           summary={{ ...page, counts }}
           pace={pace}
         >
+          {summary.data?.paused && (
+            <strong>
+              This group is paused, and gets no jobs until you{' '}
+              <a href={href('groups/detail', { group: page.consumerGroup, queue })}>resume it</a>.{' '}
+            </strong>
+          )}
           {summary.data?.waitingFor?.map((wait) => (
             <WhyWaiting key={wait.reason} wait={wait} />
           ))}
