@@ -18,7 +18,7 @@ const rules: [RegExp, string][] = [
   [/^expected string to be RFC 5322 email.*/, 'must be an email address'],
   [/^expected string to match pattern .*/, 'has characters that are not allowed'],
   [/^expected (?:string to be )?/, 'must be '],
-  [/^(?=(?:is|must) )/, ''],
+  [/^(?=(?:is|must|cannot|has|allows) )/, ''],
 ];
 
 /** Rewrites a server's message about `field` as a sentence about the field's label. Other messages stay as they are. */

@@ -4,12 +4,12 @@ import { useContext, useEffect, useId, useRef, useState } from 'preact/hooks';
 import { invalid, toApiError, type ApiError } from '../api/http';
 import { refresh } from '../api/query';
 import { amounts, type AmountKind } from '../lib/amounts';
-import { localTime, sentence, utc } from '../lib/format';
+import { localTime, utc } from '../lib/format';
 import { readName, showName } from '../lib/names';
 import { route, setParams, useParams } from '../lib/router';
 import { noteTyping } from '../lib/settled';
-import { explainInvalid } from '../lib/validation';
 import { Failure } from './feedback';
+import { controlName, inWordsOf, labelOf } from './form-errors';
 
 interface AmountRules {
   kind: AmountKind;
@@ -62,7 +62,10 @@ export class Values extends FormData {
 
   /** Reads an AmountInput by its kind, and any other field as a count. Null stands for one of its words. */
   amount(name: string) {
-    const field = amountFields.get(this.form.elements.namedItem(name) ?? {}) ?? { kind: 'count', label: name };
+    const field = amountFields.get(this.form.elements.namedItem(name) ?? {}) ?? {
+      kind: 'count',
+      label: labelOf(this.form, name) ?? name,
+    };
     return this.parsed(name, field.label, (text) => (text ? readAmount(text, field) : undefined));
   }
 
@@ -86,32 +89,12 @@ export class Values extends FormData {
     try {
       return JSON.parse(this.text(name));
     } catch (error) {
-      throw invalid(name, `Invalid JSON in ${name}: ${toApiError(error).message}`);
+      throw invalid(name, `Invalid JSON in ${labelOf(this.form, name) ?? name}: ${toApiError(error).message}`);
     }
   }
 }
 
 const InvalidField = createContext<string | undefined>(undefined);
-
-/** The name of the control that an error is about: limits.max_queues is max_queues, and rules[0].roles is rules. */
-const controlName = (field?: string) => field?.replace(/^(limits|overrides|modes|only)\./, '').split(/[.[]/)[0];
-
-/** Names the field of a server's error as the form labels it. */
-function inWordsOf(form: HTMLFormElement | null, error: ApiError): ApiError {
-  const { field } = error;
-  if (!field || !error.status) return error;
-  const name = controlName(field) ?? '';
-  const named = form?.elements.namedItem(name);
-  // Checkboxes that share a name are labelled by their legend.
-  const label =
-    named instanceof RadioNodeList
-      ? (named[0] as Element).closest('fieldset')?.querySelector('legend')
-      : (named as HTMLInputElement | null)?.labels?.[0];
-  const within = field.slice(field.indexOf(name) + name.length).replace(/^\[(\d+)\]\.?/, (_, i) => ` entry ${+i + 1} `);
-  const subject = `${label?.textContent ?? sentence(name)} ${within.replaceAll(/[._]/g, ' ').trim()}`.trim();
-  error.message = explainInvalid(error.message, field, subject);
-  return error;
-}
 
 export interface FormProps {
   submit: string;
@@ -128,7 +111,9 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
   const [error, setError] = useState<ApiError>();
   useEffect(() => {
     form.current?.querySelector('[role=alert]')?.scrollIntoView({ block: 'nearest' });
-    form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus();
+    const control = form.current?.querySelector<HTMLElement>('[aria-invalid=true]');
+    control?.closest('details')?.setAttribute('open', '');
+    control?.focus();
   }, [error]);
   async function run(values: Values) {
     setBusy(true);
@@ -149,7 +134,7 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
         if (!busy) void run(new Values(event.currentTarget));
       }}
     >
-      <InvalidField.Provider value={controlName(error?.field)}>{children}</InvalidField.Provider>
+      <InvalidField.Provider value={controlName(form.current, error?.field)}>{children}</InvalidField.Provider>
       <div class="form-actions">
         {error && <Failure error={error} />}
         {secondary}

@@ -1,7 +1,7 @@
 // The chart of what a cluster has asked of one limit.
 import type { EffectiveLimits } from '../../api/control';
 import { windows, type Demand, type Window } from '../../api/demand';
-import { limitOf, showLimit, type Level } from '../../api/limits';
+import { limitOf, type Level } from '../../api/limits';
 import type { Query } from '../../api/query';
 import { count } from '../../lib/format';
 import { Chart } from '../../ui/chart';
@@ -28,7 +28,7 @@ function summarize(level: Level, { samples, peak, window }: Demand) {
   const line = lineOf(level);
   if (line === undefined) return highest;
   const [first, ...later] = samples.filter(([, value = 0]) => value > line).map(([time]) => clock(time));
-  const limit = `the limit of ${showLimit(limitOf(level), line)}`;
+  const limit = `the limit of ${limitOf(level).kind.format(line)}`;
   if (!first) return `${highest} That is within ${limit}.`;
   const last = later.at(-1) ?? first;
   return `${highest} ${level.name === 'storage' ? 'Storage' : 'Demand'} was above ${limit} ${last === first ? `at ${first}` : `first at ${first}, and last at ${last}`}.`;
