@@ -11,6 +11,7 @@ Envelope = dict[str, Any]
 """A message as kombu's virtual transports pass it around. Its `body` is the serializer's text or bytes."""
 
 _REPRS = ("argsrepr", "kwargsrepr")
+_CONTAINERS = frozenset((dict, list))
 _MAX_DEPTH = 32  # the server allows 64 levels of JSON in a whole request
 
 
@@ -44,9 +45,14 @@ def _encode_body(body: str | bytes) -> tuple[object, str]:
 
 
 def _fits_depth(value: object, levels: int) -> bool:
-    if not isinstance(value, (dict, list)):
-        return True
-    return levels > 0 and all(_fits_depth(child, levels - 1) for child in (value.values() if isinstance(value, dict) else value))
+    """Takes a parsed value. It goes level by level, because a call for each element would cost more than the parsing."""
+    parents: list[Any] = [[value]]
+    for _ in range(levels + 1):
+        parents = [child for parent in parents for child in (parent.values() if type(parent) is dict else parent)
+                   if type(child) in _CONTAINERS]
+        if not parents:
+            return True
+    return False
 
 
 def decode(text: str) -> Envelope:
