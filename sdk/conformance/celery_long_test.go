@@ -62,7 +62,9 @@ func TestCeleryScenarios(t *testing.T) {
 	run("Leases.failed_reply", fields{}, refuseReplies)
 	run("Leases.lease_given_up", fields{}, wantNoReleaseAfterSilence)
 	run("Settings.waiting_sender", fields{"max_msgs_per_sec": 1, "msgs_burst": 1}, nil)
-	run("Results.progress", fields{}, func(a *celeryApp, _ string) { a.allowFaults() })
+	for _, name := range []string{"Results.progress", "Results.chord_members_take_few_requests", "Results.parents_are_checked_together"} {
+		run(name, fields{}, func(a *celeryApp, _ string) { a.allowFaults() })
+	}
 }
 
 func TestCeleryFaults(t *testing.T) {

@@ -302,6 +302,33 @@ class Results(Scenario):
         self.assertEqual(bodies_after(0), [])
         self.assertEqual(bodies_after(1, 1, 0, 2), [[[0, 1, 2]]])
 
+    def chord_members_take_few_requests(self):
+        def finish_member(index, result):
+            request = Context(id=f"task-{index}", group="g", group_index=index, chord=describe.s())
+            before = len(requests("/kv"))
+            app.backend.mark_as_done(request.id, result, request)
+            return len(requests("/kv")) - before
+
+        app.backend.set_chord_size("g", 4)
+        app.backend.store_result("task-1", None, "STARTED")
+        large = "x" * 70_000
+        self.assertEqual([finish_member(0, 0), finish_member(1, 1), finish_member(2, large)], [1, 2, 2])
+        finish_member(0, "delivered again")
+        self.assertEqual(self.queue.fetch(0).records, [])
+        finish_member(3, 3)
+        self.assertEqual([record.data["body"][0] for record in self.queue.fetch(0).records], [[[0, 1, large, 3]]])
+        self.assertEqual([app.AsyncResult(f"task-{index}").result for index in range(4)], [0, 1, large, 3])
+
+    def parents_are_checked_together(self):
+        members = [app.AsyncResult(f"task-{n}") for n in range(250)]
+        body = app.AsyncResult("body", parent=app.GroupResult("g", members))
+        with self.assertRaises(TimeoutError):
+            body.get(timeout=0.2)
+        self.assertEqual(len([request for request in requests("/kv") if "meta-task-" in str(request)]), 3)
+        app.backend.mark_as_failure("task-249", KeyError("lost"))
+        with self.assertRaises(KeyError):
+            body.get(PATIENCE)
+
     def polling(self):
         with self.assertRaises(TimeoutError):
             app.GroupResult("g", [app.AsyncResult(str(n)) for n in range(2000)]).get(timeout=3)

@@ -11,6 +11,7 @@ from kombu.transport import TRANSPORT_ALIASES
 
 from ._backend import Backend
 from ._batch import batch_groups
+from ._parents import batch_failure_checks
 from ._transport import Transport
 
 __all__ = ["Backend", "Transport"]
@@ -26,3 +27,4 @@ TRANSPORT_ALIASES["queengate"] = "queengate.celery:Transport"
 BACKEND_ALIASES["queengate"] = "queengate.celery:Backend"
 worker_init.connect(_extend_worker)
 batch_groups()
+batch_failure_checks(Backend)

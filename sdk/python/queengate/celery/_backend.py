@@ -14,11 +14,13 @@ from celery.utils.functional import _regen
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.encoding import bytes_to_str
 
-from ._chords import Chord
+from .._clock import now
+from ._chords import Chord, Counters
 from ._client import shared_client
 from ._options import ACCESS_OPTIONS, join_url, log, read_access, read_options, split_url
-from ._polling import windows
-from ._store import Store, Value
+from ._parents import count_unread
+from ._polling import first_pause, windows
+from ._store import Store, Value, put
 
 _MIN_CHORD_TTL = 30 * 86_400  # a finished chord deletes its keys, so this only ends abandoned ones
 
@@ -45,6 +47,7 @@ class Backend(KeyValueStoreBackend):
         address, key = split_url(url)
         client = shared_client(read_access(address, key, {**_inherited(app, address, key), **given}), options.retry_for)
         self._caller_store, self._worker_store = Store(client), Store(client.for_workers())
+        self._last_wait = 0.0  # seconds, for a single result
 
     @property
     def _store(self) -> Store:
@@ -96,9 +99,13 @@ class Backend(KeyValueStoreBackend):
         if meta["status"] == states.FAILURE and (own := self.app.conf.get("result_failure_expires")) is not None:
             ttl = self.prepare_expires(own)
         self._worker_store.write(
-            bytes_to_str(self.get_key_for_task(task_id)), self.encode({**meta, "task_id": bytes_to_str(task_id)}),
+            bytes_to_str(self.get_key_for_task(task_id)), self._encode_meta(task_id, meta),
             ttl or None, keep=lambda current: bool(self.decode(current)["status"] == states.SUCCESS),
             interim=meta["status"] not in states.READY_STATES)
+
+    def _encode_meta(self, task_id: str, meta: dict[str, Any]) -> Value:
+        encoded: Value = self.encode({**meta, "task_id": bytes_to_str(task_id)})
+        return encoded
 
     # Waiting
 
@@ -109,24 +116,35 @@ class Backend(KeyValueStoreBackend):
             yield from super().get_many(task_ids, timeout, interval, no_ack, on_message, on_interval, max_iterations,
                                         READY_STATES)
             return
+        yield from self._poll(task_ids, timeout, interval, on_message, on_interval, READY_STATES)
+
+    def _poll(self, task_ids: Iterable[str], timeout: float | None, interval: float | None, on_message: Any, on_interval: Any,
+              ready_states: Any, **pacing: Any) -> Iterator[tuple[str, Any]]:
         if timeout == 0 and VERSION < (5, 7):  # where it means no timeout
             timeout = None
         last_seen: dict[str, Value | None] = dict.fromkeys(task_ids)  # of the tasks that are not ready
-        for window in windows(last_seen, lambda task_id: task_id not in last_seen, timeout, interval or 0.5, on_interval):
+        for window in windows(last_seen, lambda task_id: task_id not in last_seen, timeout, interval or 0.5, on_interval,
+                              **pacing):
             for task_id, value in zip(window, self.mget(map(self.get_key_for_task, window))):
                 if value is None or value == last_seen[task_id]:
                     continue
                 last_seen[task_id], meta = value, self.decode_result(value)
                 if on_message:
                     on_message(meta)
-                if meta["status"] in READY_STATES:
+                if meta["status"] in ready_states:
                     del last_seen[task_id]
                     yield task_id, meta
 
     def wait_for_pending(self, result: Any, timeout: float | None = None, interval: float = 0.5, no_ack: bool = True,
                          on_message: Any = None, on_interval: Any = None, callback: Any = None, propagate: bool = True) -> Any:
         self._ensure_not_eager()
-        [(_, meta)] = self.get_many([result.id], timeout, interval, no_ack, on_message, on_interval)
+        began, checks_parents = now(), getattr(on_interval, "fun", None)  # otherwise Celery passes an empty promise
+        try:
+            [(_, meta)] = self._poll([result.id], timeout, interval, on_message, on_interval, states.READY_STATES,
+                                     callback_reads=count_unread(result) if checks_parents else 0,
+                                     pause_per_miss=first_pause(self._last_wait))
+        finally:
+            self._last_wait = now() - began
         result._maybe_set_cache(meta)
         if on_interval and meta["status"] in states.PROPAGATE_STATES:
             on_interval()  # raises a failed parent's own exception, even if the parent has failed since the last poll
@@ -150,20 +168,49 @@ class Backend(KeyValueStoreBackend):
     def add_to_chord(self, group_id: str, result: Any) -> None:
         self._chord(group_id, self._worker_store).add_member(result.id)
 
+    def mark_as_done(self, task_id: str, result: Any, request: Any = None, store_result: bool = True,
+                     state: str = states.SUCCESS) -> None:
+        """Stores the result of a chord's member and counts it in one request, if both are new and small."""
+        is_member = request and request.chord and request.group and request.id == task_id
+        if is_member and store_result and not request.ignore_result and state == states.SUCCESS:
+            chord = self._chord(request.group, self._worker_store)
+            if counters := self._try_store_and_count(chord, request, result):
+                self._finish_if_last(chord, request, counters)
+                return
+        super().mark_as_done(task_id, result, request, store_result, state)
+
+    def _try_store_and_count(self, chord: Chord, request: Any, result: Any) -> Counters | None:
+        """After None, the two separate writes follow. They handle errors, and an earlier attempt that has taken effect."""
+        key = bytes_to_str(self.get_key_for_task(request.id))
+        if self._worker_store.has_interim(key):
+            return None
+        try:
+            encoded = self.encode_result(result, states.SUCCESS)
+            meta = self._get_result_meta(result=encoded, state=states.SUCCESS, traceback=None, request=request)
+            own = put(key, self._encode_meta(request.id, meta), self.expires or None, expect=0, required=True)
+            if len(own) > 1:
+                return None
+            return chord.try_record(str(request.id), self._encode_member(request, states.SUCCESS, result), *own)
+        except (EncodeError, OperationalError):
+            return None
+
     def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
         if not (request.id and request.group):
             return
         chord = self._chord(request.group, self._worker_store)
-
-        def record(state: str, result: Any) -> bool:
-            member = {"id": request.id, "index": request.group_index, "status": state}
-            return chord.record(str(request.id), self.encode({**member, "result": self.encode_result(result, state)}))
-
         try:
-            last = record(state, result)
+            counters = chord.record(str(request.id), self._encode_member(request, state, result))
         except EncodeError as error:
-            last = record(states.FAILURE, error)
-        if last:
+            counters = chord.record(str(request.id), self._encode_member(request, states.FAILURE, error))
+        self._finish_if_last(chord, request, counters)
+
+    def _encode_member(self, request: Any, state: str, result: Any) -> Value:
+        member = {"id": request.id, "index": request.group_index, "status": state, "result": self.encode_result(result, state)}
+        encoded: Value = self.encode(member)
+        return encoded
+
+    def _finish_if_last(self, chord: Chord, request: Any, counters: Counters) -> None:
+        if chord.claim_body(str(request.id), counters):
             self._call_body(maybe_signature(request.chord, app=self.app), chord, request.group)
             chord.finish()
 

@@ -1,10 +1,17 @@
 """Counts the finished members of a chord. Each counts once, however often it is delivered."""
 
+from typing import NamedTuple
+
 from .._kv import expiry
-from ._store import Store, Value, put, values
+from ._store import Operation, Store, Value, put, values
 
 _FINISHED = ""  # replaces the finisher's id
 _REMEMBER_FINISHED = 3600
+
+
+class Counters(NamedTuple):
+    finished: int
+    size: int | None  # None until the last member is sent, and after the body is called
 
 
 class Chord:
@@ -27,16 +34,22 @@ class Chord:
     def header(self) -> Value | None:
         return self._store.join(self._key("header"), self._store.read(self._key("header")).head)
 
-    def record(self, task_id: str, result: Value) -> bool:
-        """Stores a member's result, and returns whether this member must call the body.
+    def try_record(self, task_id: str, result: Value, *other_writes: Operation) -> Counters | None:
+        """Stores a member's result and counts it. Writes nothing if it was counted before, or if any condition fails."""
+        member = put(self._key(f"member/{task_id}"), result, self._ttl, expect=0, required=True)
+        results = self._store.apply(*other_writes, *member, self._count(1), self._read_counters())
+        return self._counters(results[-1]) if results else None
+
+    def record(self, task_id: str, result: Value) -> Counters:
+        """Stores a member's result and counts it, unless that was done before."""
+        return self.try_record(task_id, result) or self._counters(self._store.apply(self._read_counters())[-1])
+
+    def claim_body(self, task_id: str, counters: Counters) -> bool:
+        """Returns whether this recorded member must call the body.
 
         If its worker dies before `finish`, its next delivery gets True again.
         """
-        count, size = self._key("count"), self._key("size")
-        read = dict(op="getMany", keys=[count, size])
-        member = put(self._key(f"member/{task_id}"), result, self._ttl, expect=0, required=True)
-        state = values((self._store.apply(*member, self._count(1), read) or self._store.apply(read))[-1])
-        if size not in state or state.get(count, 0) < state[size]:
+        if counters.size is None or counters.finished < counters.size:
             return False
         finisher = self._key("finisher")
         claimed = self._store.apply(*put(finisher, task_id, self._ttl, expect=0, required=True))
@@ -49,6 +62,13 @@ class Chord:
         finisher = self._key("finisher")
         self._store.apply(*put(finisher, _FINISHED, _REMEMBER_FINISHED), dict(op="delete", key=self._key("size")))
         self._store.delete([key for key, _ in self._store.scan(self._prefix) if key != finisher])
+
+    def _read_counters(self) -> Operation:
+        return dict(op="getMany", keys=[self._key("count"), self._key("size")])
+
+    def _counters(self, page: object) -> Counters:
+        found = values(page)
+        return Counters(found.get(self._key("count"), 0), found.get(self._key("size")))
 
     def _count(self, change: int) -> dict[str, object]:
         return dict(op="incr", key=self._key("count"), delta=change, **expiry(self._ttl))

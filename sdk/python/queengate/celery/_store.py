@@ -125,6 +125,10 @@ class Store:
             if len(self._versions) > _MAX_VERSIONS:
                 self._versions.popitem(last=False)
 
+    def has_interim(self, key: str) -> bool:
+        """Whether this store's last write to the key was an interim value."""
+        return key in self._versions
+
     def forget(self, key: str) -> None:
         """Deletes the current value. A repeated or late request leaves a newer one alone."""
         if (entry := self.read(key)).version:
