@@ -30,10 +30,12 @@ var polledRoutes = []struct{ name, path string }{
 func (w *world) partitions() group {
 	idleCPU := func(s sample) float64 { return s.figures[len(s.figures)-1].value }
 	return group{
-		name: "partitions", alone: true, once: []string{"partitions-10k", "partitions-1m", "list-messages-10k", "list-messages-100k"},
+		name: "partitions", alone: true,
+		once: []string{"partitions-10k", "partitions-1m", "polling-100k", "list-messages-10k", "list-messages-100k"},
 		cases: []kase{
-			{"partitions-10k", "one queue with 10,000 partitions, each with a pending message", w.onNewSystem(10_000)},
-			{"partitions-1m", "the same with 1,000,000 partitions", w.onNewSystem(1_000_000)},
+			{"partitions-10k", "one queue with 10,000 partitions, each with a pending message", w.onNewSystem(10_000, (*world).largeQueue)},
+			{"partitions-1m", "the same with 1,000,000 partitions", w.onNewSystem(1_000_000, (*world).largeQueue)},
+			{"polling-100k", "100,000 such partitions, with one route polled at a time", w.onNewSystem(100_000, (*world).pollingCost)},
 			{"list-messages-10k", "pages of 50 messages from 10,000 partitions with 10 segments each and a group", w.listMessages(10_000, 10)},
 			{"list-messages-100k", "the same from 100,000 partitions with one segment each", w.listMessages(100_000, 1)},
 		},
@@ -45,8 +47,11 @@ func (w *world) partitions() group {
 	}
 }
 
-// onNewSystem runs largeQueue on a system with default settings, whose memory and CPU time no other case has used.
-func (w *world) onNewSystem(partitions int) func(context.Context, time.Duration) (sample, error) {
+// onNewSystem runs measure on a system with default settings, whose memory and CPU time no other case has used. The system has
+// a queue with that many partitions, and a group that is subscribed to its backlog.
+func (w *world) onNewSystem(
+	partitions int, measure func(*world, context.Context) ([]figure, error),
+) func(context.Context, time.Duration) (sample, error) {
 	return func(ctx context.Context, _ time.Duration) (s sample, err error) {
 		data := filepath.Join(filepath.Dir(w.data), fresh("partitions"))
 		up, err := launch.Up(ctx, w.bin, data, nil)
@@ -58,21 +63,48 @@ func (w *world) onNewSystem(partitions int) func(context.Context, time.Duration)
 		if err != nil {
 			return s, err
 		}
-		s.figures, err = system.largeQueue(ctx, partitions)
+		if err = system.fillLargeQueue(ctx, partitions); err == nil {
+			s.figures, err = measure(system, ctx)
+		}
 		system.close()
 		return s, errors.Join(err, up.Stop(ctx))
 	}
 }
 
-// largeQueue fills a queue, subscribes a group to its backlog, polls the statistics, and then leaves the system alone.
-func (w *world) largeQueue(ctx context.Context, partitions int) ([]figure, error) {
+func (w *world) fillLargeQueue(ctx context.Context, partitions int) error {
 	const queue = "large"
 	if err := w.gateway.fill(queue, partitions, partitions); err != nil {
+		return err
+	}
+	return w.subscribe(ctx, queue, "readers", "all")
+}
+
+// pollingCost returns the CPU time of the whole system while each route in turn is polled, and while none is.
+func (w *world) pollingCost(ctx context.Context) (figures []figure, _ error) {
+	if err := errors.Join(w.awaitUpkeep(ctx), settle(ctx, reported)); err != nil {
 		return nil, err
 	}
-	if err := w.subscribe(ctx, queue, "readers", "all"); err != nil {
-		return nil, err
+	add := func(name string, target float64, work func() error) error {
+		began := time.Now()
+		cpu, err := w.serverCPU(1, work)
+		figures = append(figures, figure{name, "cores", cpu.Seconds() / time.Since(began).Seconds(), 0, target})
+		return err
 	}
+	for _, r := range polledRoutes {
+		err := add("polling the "+r.name, 0.05, func() error {
+			_, _, err := w.gateway.pollEverySecond(ctx, r.path)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	err := add("no polling", 0, func() error { return settle(ctx, pollFor) })
+	return figures, err
+}
+
+// largeQueue polls the statistics, and then leaves the system alone.
+func (w *world) largeQueue(ctx context.Context) ([]figure, error) {
 	figures := make([]figure, 2*len(polledRoutes))
 	err := workers(len(polledRoutes), func(i int) error {
 		r := polledRoutes[i]

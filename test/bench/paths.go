@@ -44,6 +44,7 @@ type pathCosts struct {
 func (w *world) allPaths() []pathRow {
 	return slices.Concat(
 		w.listPaths(),
+		w.toolPaths(),
 	)
 }
 
