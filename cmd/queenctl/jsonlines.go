@@ -36,7 +36,8 @@ type messageFormat struct {
 }
 
 // lines yields the messages of a JSON Lines stream from line number first on, and stops after an error. It skips blank lines.
-func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, error] {
+// checked is the number of messages that an earlier pass has found valid.
+func (f *messageFormat) lines(r io.Reader, first int, checked int64) iter.Seq2[inputMessage, error] {
 	return func(yield func(inputMessage, error) bool) {
 		scanner := bufio.NewScanner(asUTF8(r))
 		scanner.Buffer(make([]byte, 64<<10), maxLineBytes)
@@ -46,7 +47,12 @@ func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, er
 			if len(text) == 0 || line < first {
 				continue
 			}
-			item, err := f.parse(text)
+			read := f.parse
+			if checked > 0 {
+				read = f.toItem
+				checked--
+			}
+			item, err := read(text)
 			if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 				err = fmt.Errorf("%w (%s)", err, likelyCause(text, int(syntax.Offset)))
 			}
@@ -87,7 +93,7 @@ func likelyCause(line []byte, offset int) string {
 	return "want one JSON value per line, as 'jq -c' writes"
 }
 
-// parse keeps the payload as raw JSON, so that numbers and key order reach the queue unchanged.
+// parse is toItem with the checks that the server would make.
 func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
 		return item, errors.New("not UTF-8 text")
@@ -95,6 +101,14 @@ func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 	if !json.Valid(text) {
 		return item, fmt.Errorf("invalid JSON: %w", json.Unmarshal(text, new(json.RawMessage)))
 	}
+	if item, err = f.toItem(text); err != nil {
+		return item, err
+	}
+	return item, checkItem(item, item.Payload.(json.RawMessage))
+}
+
+// toItem keeps the payload as raw JSON, so that numbers and key order reach the queue unchanged.
+func (f *messageFormat) toItem(text []byte) (item client.Item, err error) {
 	payload := json.RawMessage(bytes.Clone(text))
 	item = f.defaults
 	if f.envelope {
@@ -120,10 +134,7 @@ func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 	if f.idField != "" && err == nil {
 		item.TransactionID, err = fieldText(payload, f.idField)
 	}
-	if err != nil {
-		return item, err
-	}
-	return item, checkItem(item, payload)
+	return item, err
 }
 
 // bytePosition counts from the start of a request, which means nothing in a line.

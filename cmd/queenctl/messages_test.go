@@ -75,6 +75,18 @@ func TestPushChecksAFileBeforeSendingAnything(t *testing.T) {
 	c.prints("[]", "queues", "list", "--json")
 }
 
+func TestLinesThatWereAppendedAfterTheCheckAreChecked(t *testing.T) {
+	t.Parallel()
+	format := messageFormat{defaults: client.Item{Queue: "q"}}
+	var last error
+	for _, err := range format.lines(strings.NewReader("1\n\n2\n3\noops\n"), 2, 2) {
+		last = err
+	}
+	if last == nil || !strings.HasPrefix(last.Error(), "line 5: invalid JSON") {
+		t.Errorf("got %v", last)
+	}
+}
+
 func TestAnInvalidLineNamesItsLikelyCause(t *testing.T) {
 	t.Parallel()
 	c := offlineCLI(t)

@@ -123,6 +123,7 @@ func (p *pusher) pushOne(ctx context.Context, payload string) error {
 // pushFiles checks all files, and then pushes them in order.
 func (p *pusher) pushFiles(ctx context.Context, paths ...string) error {
 	inputs := make([]io.Reader, len(paths))
+	checked := make([]int64, len(paths))
 	var total int64
 	firstLine := p.nextLine
 	for i, path := range paths {
@@ -135,7 +136,8 @@ func (p *pusher) pushFiles(ctx context.Context, paths ...string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w; nothing was pushed", path, err)
 		}
-		inputs[i], total, firstLine = input, total+n, 1
+		inputs[i], checked[i] = input, n
+		total, firstLine = total+n, 1
 	}
 	bar := p.app.startProgress("Pushing", total)
 	defer bar.stop()
@@ -143,7 +145,7 @@ func (p *pusher) pushFiles(ctx context.Context, paths ...string) error {
 	defer stop()
 	p.app.stopWaiting = ctx.Done()
 	for i, input := range inputs {
-		if err := p.stream(ctx, p.format.lines(input, p.nextLine), bar); err != nil {
+		if err := p.stream(ctx, p.format.lines(input, p.nextLine, checked[i]), bar); err != nil {
 			err = fmt.Errorf("%w; %s pushed, continue with --from-line %d", err, count(p.totals.sum(), "message"), p.nextLine)
 			if len(paths) > 1 {
 				err = fmt.Errorf("%w and the files from %s on", err, paths[i])
@@ -164,7 +166,7 @@ func (p *pusher) validate(input io.Reader, firstLine int) (total int64, err erro
 	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
 		return 0, err
 	}
-	for _, err := range p.format.lines(f, firstLine) {
+	for _, err := range p.format.lines(f, firstLine, 0) {
 		if err != nil {
 			return 0, err
 		}

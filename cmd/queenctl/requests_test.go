@@ -60,10 +60,11 @@ func (c *cli) countResponses() *responseCounts {
 func TestComparingManyObjectsTakesFewRequests(t *testing.T) {
 	t.Parallel()
 	const objects = 70 // their payloads fill more than a page
+	padding := strings.Repeat("x", 16_000)
 	var queues, schedules []string
 	for i := range objects {
 		queues = append(queues, fmt.Sprintf("{name: q%d, retryLimit: %[1]d}", i))
-		schedules = append(schedules, fmt.Sprintf(`{name: s%d, queue: q0, cron: "@yearly", payload: [%[1]d, %s]}`, i, strings.Repeat("x", 16_000)))
+		schedules = append(schedules, fmt.Sprintf(`{name: s%d, queue: q0, cron: "@yearly", payload: [%[1]d, %s]}`, i, padding))
 	}
 	file := fmt.Sprintf("queues: [%s], schedules: [%s]", strings.Join(queues, ", "), strings.Join(schedules, ", "))
 	ci := newCLI(t).asTenant("--scopes", "admin,keys,read:payload")
