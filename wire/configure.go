@@ -62,9 +62,10 @@ const (
 
 // ConfigureRequest is a scanned configure body. Apply gives the effective options.
 type ConfigureRequest struct {
-	Queue string
-	Mode  ConfigureMode
-	set   [optionCount]optionValue // what the body named, by index into options
+	Queue  string
+	Mode   ConfigureMode
+	Expect *int64                   // see CheckExpect
+	set    [optionCount]optionValue // what the body named, by index into options
 }
 
 type optionValue struct {
@@ -93,6 +94,7 @@ const optionCount = 28
 const (
 	configureOptionsBit = optionCount + iota
 	configureModeBit
+	configureExpectBit
 	configureQueueBit // last, so that ScanConfigure stops compiling when the bits outgrow seen
 )
 
@@ -155,7 +157,7 @@ func checkSinkName(name string) error {
 
 var (
 	optionKeys    = withOptionKeys()
-	configureKeys = withOptionKeys("queue", "mode", "options")
+	configureKeys = withOptionKeys("queue", "mode", "options", "expect")
 )
 
 func withOptionKeys(names ...string) *keySet {
@@ -257,6 +259,12 @@ func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 				return err
 			}
 			return s.configureMode(&req.Mode)
+		case "expect":
+			err := keys.add(configureExpectBit, "expect")
+			if err == nil {
+				req.Expect, err = s.expect()
+			}
+			return err
 		case "options":
 			if err := keys.add(configureOptionsBit, "options"); err != nil {
 				return err

@@ -36,6 +36,8 @@ type ClusterCreate struct {
 	Slug   string `json:"slug" format:"slug"`
 	Cell   string `json:"cell,omitzero" doc:"Default: the least-loaded active cell of the plan's class."`
 	ClusterPatch
+
+	NewTenant *TenantPatch `json:"new_tenant,omitzero" doc:"Also creates the tenant, with these fields. Needs the scope tenants."`
 }
 
 // ClusterPatch changes the fields of a cluster that are set.

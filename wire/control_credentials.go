@@ -78,7 +78,7 @@ type APIKeyPatch struct {
 // APIKeyRotate replaces a key with one that has the same rights and a new secret.
 type APIKeyRotate struct {
 	OverlapSeconds *int64     `json:"overlap_s,omitzero" minimum:"0" maximum:"7776000" doc:"How long the old key stays valid. Default: one day."`
-	ExpiresAt      *time.Time `json:"expires_at,omitzero" doc:"Default: the same lifetime as the old key."`
+	ExpiresAt      *time.Time `json:"expires_at,omitzero" doc:"Default: the lifetime of the old key, or of its newest replacement."`
 }
 
 // OperatorKey is a credential for the admin API.

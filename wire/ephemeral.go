@@ -52,6 +52,7 @@ type EphemeralWindow struct {
 type EphemeralConfig struct {
 	Queue   string           `json:"queue"`
 	Options EphemeralOptions `json:"options"`
+	Expect  *int64           `json:"-"` // see CheckExpect
 }
 
 // EphemeralPush is a parsed push. Payloads alias the request body.
@@ -107,6 +108,7 @@ type EphemeralQueue struct {
 	Groups     int              `json:"groups"`
 	Drops      EphemeralDrops   `json:"drops"`
 	Options    EphemeralOptions `json:"options"`
+	Version    int64            `json:"version"` // 0 for an implicit queue
 }
 
 // EphemeralDrops counts dropped messages by cause.

@@ -10,7 +10,7 @@ var (
 	ephemeralMessageKeys = keysOf("payload", "queue", "partition", "headers", "transactionId").guarded()
 	ephemeralAcksKeys    = keysOf("queue", "acks", "group", "consumerGroup").guarded()
 	ephemeralAckKeys     = lenientKeys("id", "status", "queue", "group", "consumerGroup", "delayMs", "error").guarded()
-	ephemeralConfigKeys  = closedKeysWithVariants("the request", "queue", "options")
+	ephemeralConfigKeys  = closedKeysWithVariants("the request", "queue", "options", "expect")
 	ephemeralOptionKeys  = closedKeysWithVariants("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
 	ephemeralWindowKeys  = closedKeysWithVariants("windowBuffer", "ms", "count")
 	ephemeralResetKeys   = closedKeys("the request", "queue")
@@ -196,7 +196,11 @@ func ScanEphemeralConfig(body []byte) (EphemeralConfig, error) {
 func MergeEphemeralConfig(body []byte, stored EphemeralOptions) (c EphemeralConfig, err error) {
 	c.Options = stored
 	s := newScanner(body)
-	err = s.ephemeralBody(ephemeralConfigKeys, 1, &c.Queue, func(string) error {
+	err = s.ephemeralBody(ephemeralConfigKeys, 1, &c.Queue, func(key string) (err error) {
+		if key == "expect" {
+			c.Expect, err = s.expect()
+			return err
+		}
 		return s.ephemeralObject(ephemeralOptionKeys, 0, 2, func(key string) error { return s.ephemeralOption(key, &c.Options) })
 	})
 	return c, err

@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
 
 // User is an account. It belongs to one tenant; an operator may belong to none.
 type User struct {
@@ -70,6 +74,15 @@ type Member struct {
 type MemberRemoval struct {
 	OK   bool     `json:"ok"`
 	Keys []APIKey `json:"keys,omitzero" doc:"The keys that the member created, also through other keys, and that were active or pending. Absent for an operator key without the scope clusters."`
+
+	Webhooks []MemberWebhook `json:"webhooks,omitzero" doc:"Those that were enabled and that the member created or changed."`
+}
+
+// MemberWebhook is a webhook whose receiver a member may control.
+type MemberWebhook struct {
+	ID     uuid.UUID `json:"id"`
+	URL    string    `json:"url"`
+	Active bool      `json:"active"`
 }
 
 // MemberGrant replaces the roles that a user of the tenant has on a cluster. Set either Role or Roles.

@@ -54,6 +54,7 @@ type ScheduleConfig struct {
 	Timezone  string          `json:"timezone,omitempty"`  // an IANA name; "": UTC
 	Payload   json.RawMessage `json:"payload"`             // at most 16 KiB
 	Paused    *bool           `json:"paused,omitempty"`    // nil: an existing schedule keeps its state, and a new one runs
+	Expect    *int64          `json:"expect,omitempty"`    // see CheckExpect
 }
 
 // Schedule pushes a message at each tick of a cron expression.
@@ -66,6 +67,9 @@ type Schedule struct {
 	Paused     bool            `json:"paused"`
 	NextTimes  []time.Time     `json:"nextTimes"`  // the next three ticks; empty while paused
 	LastResult *ScheduleResult `json:"lastResult"` // nil before the first tick
+
+	// Version covers the payload too, so only PUT and a GET that shows the payload return it.
+	Version int64 `json:"version,omitempty"`
 
 	// Only GET /api/v1/schedules/{name}, and the list with payloads=true, set one of these.
 	Payload         json.RawMessage `json:"data,omitempty"`
@@ -93,7 +97,7 @@ type SchedulePage struct {
 	NextAfter *string    `json:"nextAfter"` // nil on the last page
 }
 
-var scheduleKeys = closedKeys("a schedule", "queue", "partition", "cron", "timezone", "payload", "paused")
+var scheduleKeys = closedKeys("a schedule", "queue", "partition", "cron", "timezone", "payload", "paused", "expect")
 
 // ScanSchedule reads a ScheduleConfig and fills in the default partition and time zone. Payload aliases the body. It does
 // not parse the expression. Errors are InvalidRequest and PayloadTooLarge.
@@ -121,6 +125,11 @@ func ScanSchedule(body []byte) (c ScheduleConfig, err error) {
 				c.Paused = new(bool)
 			}
 			return s.truth(&keys, 5, name, c.Paused)
+		case "expect":
+			if err = keys.add(6, name); err == nil {
+				c.Expect, err = s.expect()
+			}
+			return err
 		}
 		return errUnknownKey
 	})

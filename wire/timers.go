@@ -50,6 +50,7 @@ type TimerOp struct {
 	Cancel   bool
 	Push     bool          // a delayed push: a schedule that is deduplicated by its transaction id, and whose Key is DelayedPushKey
 	Replace  bool          // of a push: it overwrites a delayed push with its id; jobs in the log count only with DedupUntil
+	IfAbsent bool          // of a schedule with expect 0: it must not replace a timer that has another transaction id
 	Delay    time.Duration // never negative; with At, an estimate by this machine's clock
 	At       time.Time     // the requested time, in whole microseconds; zero if only a delay was given
 }

@@ -21,7 +21,7 @@ const maxInflatedTimerBytes = 4 * MaxTimerPayloadBytes
 var (
 	timerBodyKeys = keysOf("operations").guarded()
 	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted",
-		"headers", "delaySeconds", "cron", "runAt", "dedupUntil", "replace").guarded()
+		"headers", "delaySeconds", "cron", "runAt", "dedupUntil", "replace", "expect").guarded()
 
 	serverOwnedTimerKeys = []string{"producerSub", "messageId", "tenant", "tenantId", "deliverAt", "attempts"}
 
@@ -159,6 +159,11 @@ func (t *timerScanner) field(key []byte) (err error) {
 		t.op.DedupUntil, err = t.dedupUntil(t.index)
 	case "replace":
 		t.op.Replace, err = t.flag(name)
+	case "expect":
+		t.op.IfAbsent = true
+		if version, invalid := t.whole(name); invalid != nil || version != 0 {
+			err = t.refuse("malformed", "expect can only be 0, for a key that has no pending timer")
+		}
 	case "delaySeconds":
 		err = t.refuse("delay_required", "delaySeconds is not supported; use delayMs")
 	case "cron":
@@ -200,6 +205,9 @@ func (t *timerScanner) finish() error {
 	op.Cancel, op.Push = t.verb == "cancel", t.verb == "push" || t.verb == "pushUnique"
 	if !op.Push && (op.DedupUntil != "" || op.Replace) {
 		return t.refuse("malformed", "dedupUntil and replace need the op push")
+	}
+	if op.IfAbsent && (op.Push || op.Cancel) {
+		return t.refuse("malformed", "expect needs the op schedule")
 	}
 	if op.Push {
 		if err := t.finishPush(); err != nil {

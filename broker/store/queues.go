@@ -33,6 +33,9 @@ func (q *Queue) fields() []any {
 	}
 }
 
+// Version identifies the queue's options. A queue that is created again has other versions.
+func (q *Queue) Version() int64 { return wire.SettingsVersion(q.UID, q.Options) }
+
 // Index: queues (tenant_id, name).
 var queueByName = statement(`SELECT ` + queueColumns + ` FROM queen.queues q WHERE q.tenant_id = $1 AND q.name = $2`)
 
@@ -96,7 +99,7 @@ var wakeWaitingGroups = statement(`SELECT queen.wake_waiting_groups($1)`)
 // A new queue starts from the defaults of configure in both modes. What comes out
 // without retention is the business of caps.Unbounded. Errors: wire.QuotaExceeded with Limit queues or retention,
 // wire.InvalidRequest for options that no queue can have, wire.Conflict if unordered cannot be changed or a Kafka topic
-// must keep its messages; nothing changed then.
+// must keep its messages, wire.PreconditionFailed if req.Expect is not met; nothing changed then.
 //
 // Once it returns with EncryptionEnabled set, no plaintext is stored in the queue any more, whatever other brokers
 // believe: it waits for the pushes under way on each partition.
@@ -115,15 +118,18 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 		if err := tx.QueryRow(ctx, queueForUpdate, tenant, req.Queue).Scan(q.fields()...); err != nil {
 			return err
 		}
-		stored := q.Options
+		stored, current := q.Options, q.Version()
 		if created > 0 {
-			stored = wire.DefaultOptions()
+			stored, current = wire.DefaultOptions(), 0
 		}
 		q.Options = req.Apply(stored, wire.DefaultOptions())
 		if !req.NamesRetention() && stored.CleanupPolicy == "" {
 			caps.applyDefaultRetention(&q.Options, &stored, created > 0)
 		}
 		if err := caps.limitRetention(q); err != nil {
+			return err
+		}
+		if err := wire.CheckExpect(req.Expect, current, q.Version(), "queue"); err != nil {
 			return err
 		}
 		if err := caps.Unbounded.checkResumed(&q.Options, &stored); err != nil {

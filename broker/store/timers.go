@@ -23,12 +23,19 @@ FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13),
 	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging
 FROM queen.push_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)
 WHERE NOT ($20 AND queen.needs_long_search($6, $15, $18, $16, $17))`)
+	// createTimerCall has one operation. It follows lockTimers, because its condition uses the statement's snapshot.
+	createTimerCall = statement(applyTimersCall + `
+WHERE NOT EXISTS (SELECT FROM queen.timers t
+    WHERE t.tenant_id = $1 AND t.queue = ($4::text[])[1] AND t.timer_key = ($5::text[])[1] AND t.txn <> ($8::text[])[1])`)
+	lockTimers    = statement(`SELECT queen.lock_timers($1)`)
 	confirmTimers = statement(`SELECT FROM queen.confirm_timers($1)`)
 )
 
 // ErrTimerPartitionChanged means that a partition of a TimerCall was deleted or encrypted after it was looked up.
 // Nothing was written: look the partitions up again and repeat.
 var ErrTimerPartitionChanged = &wire.Error{Code: wire.QueueChanging, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+
+var errTimerExists = wire.Errorf(wire.PreconditionFailed, "the key already has a pending timer; leave out expect to replace it")
 
 // TimerCall is the timer operations of one request. They take effect together or not at all.
 type TimerCall struct {
@@ -101,6 +108,9 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall, loc
 		sql, args := applyTimersCall, calls[i].args()
 		if calls[i].pushes() {
 			sql, args = pushTimersCall, append(append(args, calls[i].dedupArgs(pg.IncarnationOf(conn))...), sharedByTenants(ctx))
+		} else if calls[i].creates() {
+			batch.Queue(lockTimers, calls[i].Tenant)
+			sql = createTimerCall
 		}
 		batch.Queue(sql, args...).QueryRow(func(row pgx.Row) error { return calls[i].scan(row, &outcomes[i]) })
 	}
@@ -137,6 +147,9 @@ func (c *TimerCall) deliverAt(i int, applied time.Time) time.Time {
 func (c *TimerCall) pushes() bool {
 	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Op.Push })
 }
+
+// creates reports whether the call's only operation must not replace a timer.
+func (c *TimerCall) creates() bool { return len(c.Writes) == 1 && c.Writes[0].Op.IfAbsent }
 
 // original returns the index of the first operation with the key of operation i. Only delayed pushes can share a key.
 func (c *TimerCall) original(i int) int {
@@ -213,7 +226,10 @@ func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
 		into = append(into, &duplicates, &pendingIDs, &pendingTimes, &c.RepeatsCancelled, &c.LaggingGroup)
 	}
 	if err := row.Scan(into...); errors.Is(err, pgx.ErrNoRows) {
-		out.Err = longSearchError()
+		out.Err = errTimerExists
+		if c.pushes() {
+			out.Err = longSearchError()
+		}
 		return nil
 	} else if err != nil {
 		return err

@@ -96,7 +96,7 @@ func (a *app) grant(ctx context.Context, c *control.Client, args []string) error
 
 func (a *app) removeMemberCommand() *cobra.Command {
 	var revokeKeys bool
-	cmd := command(a.admin, "revoke EMAIL CLUSTER", "Remove a user's roles on a cluster, and list their API keys",
+	cmd := command(a.admin, "revoke EMAIL CLUSTER", "Remove a user's roles on a cluster, and list their API keys and webhooks",
 		func(ctx context.Context, c *control.Client, args []string) error {
 			email, cluster := args[0], args[1]
 			if revokeKeys {
@@ -113,6 +113,9 @@ func (a *app) removeMemberCommand() *cobra.Command {
 			}
 			if len(removal.Keys) > 0 && !revokeKeys {
 				a.notef("Replace each with 'queenctl keys rotate %s KEY', or end it with 'queenctl keys revoke %[1]s KEY'.", cluster)
+			}
+			for _, w := range removal.Webhooks {
+				a.notef("The webhook %s, which they created or changed, still sends events to %s.", w.ID, cell(w.URL))
 			}
 			return a.printf(removal, "Removed %s from %s.", email, cluster)
 		}, a.userNames(), a.clusterNames())

@@ -59,7 +59,11 @@ func getCluster(c *call) (wire.Cluster, error) {
 }
 
 func createCluster(c *call, in wire.ClusterCreate) (out wire.Cluster, err error) {
-	if c.tenant, err = c.findTenant(in.Tenant); isNotFound(err) {
+	if in.NewTenant != nil {
+		if err := createTenantOfCluster(c, in.Tenant, *in.NewTenant); err != nil {
+			return out, err
+		}
+	} else if c.tenant, err = c.findTenant(in.Tenant); isNotFound(err) {
 		return out, badField("tenant", "unknown tenant %q", in.Tenant)
 	} else if err != nil {
 		return out, err

@@ -45,7 +45,22 @@ func (a *API) resourceRoute(rt *route, console bool) *route {
 	return nil
 }
 
+// checkAbsent evaluates If-None-Match: *, with which a PUT that could replace a resource only creates it.
+func (c *call) checkAbsent() error {
+	_, err := c.api.resourceRoute(c.route, c.console).handler.run(c)
+	switch {
+	case err == nil:
+		return wire.Errorf(wire.PreconditionFailed, "the resource already exists; leave out If-None-Match to replace it")
+	case isNotFound(err):
+		return nil
+	}
+	return err
+}
+
 func (c *call) checkIfMatch() error {
+	if c.route.upserts && c.r.Header.Get("If-None-Match") == "*" && c.r.Header.Get("If-Match") == "" {
+		return c.checkAbsent()
+	}
 	for _, name := range []string{"If-None-Match", "If-Unmodified-Since"} {
 		if c.route.writes() && c.r.Header.Get(name) != "" {
 			return badField(name, "not supported on writes; use If-Match")

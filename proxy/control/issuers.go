@@ -19,7 +19,7 @@ func issuerRoutes() []route {
 	issuers := under("/tenants/{tenant}", scopeTenants|scopeClusters, roleTenantAdmin, []route{
 		{method: "GET", console: "/issuers", summary: "List token issuers", query: paged(), handler: noBody(listIssuers)},
 		{method: "GET", console: issuer, summary: "Get a token issuer", handler: noBody(getIssuer)},
-		{method: "PUT", console: issuer, summary: "Create or replace a token issuer", handler: withBody(putIssuer)},
+		{method: "PUT", console: issuer, summary: "Create or replace a token issuer", upserts: true, handler: withBody(putIssuer)},
 		{method: "PATCH", console: issuer, summary: "Enable or disable a token issuer", handler: withBody(patchIssuer)},
 		{method: "DELETE", console: issuer, summary: "Delete a token issuer", handler: noBody(deleteIssuer)},
 		{method: "POST", console: issuer + "/revoke", summary: "Revoke tokens of an issuer", handler: withBody(revokeIssuerTokens)},

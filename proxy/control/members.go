@@ -12,13 +12,16 @@ func memberRoutes() []route {
 		{method: "GET", console: "/members", summary: "List members", query: paged("q"), handler: noBody(listMembers)},
 		{method: "POST", console: "/members", summary: "Set the roles of a user of the tenant", handler: withBody(grantMember)},
 		{
-			method: "DELETE", console: "/members", summary: "Remove a member by email address, and list their API keys", query: []string{"revoke_keys"},
+			method: "DELETE", console: "/members", summary: "Remove a member by email address, and list their API keys",
+			query:   removalChoices,
 			handler: withBody(func(c *call, in wire.EmailAddress) (wire.MemberRemoval, error) { return removeMember(c, in.Email) }),
 		},
 		{
-			method: "DELETE", console: member, summary: "Remove a member, and list their API keys", query: []string{"revoke_keys"},
+			method: "DELETE", console: member, summary: "Remove a member, and list their API keys", query: removalChoices,
 			handler: noBody(func(c *call) (wire.MemberRemoval, error) { return removeMember(c, c.r.PathValue("user")) }),
 		},
+		{method: "GET", console: member, summary: "Get a member", handler: noBody(getMember)},
+		{method: "PATCH", console: member, summary: "Change the roles of someone who is a member", handler: withBody(patchMember)},
 		{method: "POST", console: member + "/reset", summary: "Issue a password reset link for a member", handler: noBody(resetMember)},
 	})
 }
@@ -71,6 +74,23 @@ func grantMember(c *call, in wire.MemberGrant) (wire.Member, error) {
 	return findMember(c, user.ID)
 }
 
+func getMember(c *call) (wire.Member, error) { return findMember(c, c.r.PathValue("user")) }
+
+type memberPatch struct {
+	Roles []string `json:"roles" enum:"admin,producer,consumer,viewer" minItems:"1" maxItems:"4"`
+}
+
+func patchMember(c *call, in memberPatch) (wire.Member, error) {
+	member, err := getMember(c)
+	if err == nil {
+		_, err = setMemberRoles(c, member.UserID, in.Roles)
+	}
+	return edited(edit{c, err}, getMember)
+}
+
+// removalChoices are the query parameters of the routes that remove a person.
+var removalChoices = []string{"revoke_keys", "disable_webhooks"}
+
 func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
 	revoke, err := revokesKeys(c)
 	if err != nil {
@@ -87,7 +107,14 @@ func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
 	if err == nil && revoke {
 		err = revokeKeys(c, c.cluster, keys)
 	}
-	return wire.MemberRemoval{OK: true, Keys: keys}, err
+	if err != nil {
+		return wire.MemberRemoval{}, err
+	}
+	webhooks, err := webhooksOfMember(c, c.cluster, member.UserID)
+	if err == nil {
+		err = disableWebhooksIfAsked(c, webhooks)
+	}
+	return wire.MemberRemoval{OK: true, Keys: keys, Webhooks: webhooks}, err
 }
 
 func resetMember(c *call) (*wire.Link, error) {

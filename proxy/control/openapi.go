@@ -41,6 +41,7 @@ var parameterDocs = map[string]string{
 	"limit_name":          "The short name of a plan's limit, such as msgs or payload.",
 	"actor":               "An actor's kind, id, email address or name. If no actor has that whole name, a part of one.",
 	"creator":             "Email address or id of a user, or id of an API key.",
+	"disable_webhooks":    "true also disables the webhooks that the member created or changed.",
 	"revoke_keys":         "true also revokes the API keys that the member created.",
 	"from":                "RFC 3339 time, inclusive.",
 	"to":                  "RFC 3339 time, exclusive.",
@@ -51,6 +52,7 @@ var parameterDocs = map[string]string{
 	"month":               "Such as 2030-01.",
 	"after_id":            "The highest id already read.",
 	"force":               "true forgets the tenant at once and leaves its messages in the cell. Use it only if the cell is lost.",
+	"If-None-Match":       "With *, the request fails with 412 if the resource exists.",
 	"If-Match":            "The resource's ETag. The request fails with 412 if the resource has changed.",
 	idempotencyHeader:     "For 24 hours, repeating the request with the same key returns the first response.",
 	wire.HeaderActCluster: "Slug or id of the cluster. Needed on a shared host by users with several clusters.",
@@ -155,6 +157,9 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 		addParameter(op, "header", idempotencyHeader)
 		if a.resourceRoute(rt, console) != nil {
 			addParameter(op, "header", "If-Match")
+		}
+		if rt.upserts {
+			addParameter(op, "header", "If-None-Match")
 		}
 	}
 	if console {

@@ -31,15 +31,36 @@ func findOwner(c *call, ref string) (wire.Owner, error) {
 		c.tenant, asID(ref), ref, parse.OptionalEmail(ref))
 }
 
-func addOwner(c *call, in wire.EmailAddress) (wire.Owner, error) {
+type ownerGrant struct {
+	wire.EmailAddress
+	HandOver bool `json:"hand_over,omitzero" doc:"Also ends the caller's own ownership. If that is refused, nothing changes."`
+}
+
+func addOwner(c *call, in ownerGrant) (wire.Owner, error) {
 	user, err := findTenantUser(c, in.Email)
 	if err == nil {
 		err = c.exec("email", "SELECT queengate.add_owner($1, $2)", c.tenant, user.ID)
+	}
+	if err == nil && in.HandOver {
+		err = endOwnOwnership(c, user.ID)
 	}
 	if err != nil {
 		return wire.Owner{}, err
 	}
 	return findOwner(c, user.ID)
+}
+
+func endOwnOwnership(c *call, successor string) error {
+	caller, err := findOwner(c, c.caller.user.String())
+	switch {
+	case isNotFound(err):
+		return badField("hand_over", "only an owner of the tenant can hand it over")
+	case err != nil:
+		return err
+	case c.caller.user.String() == successor:
+		return badField("email", "name another user to hand over to")
+	}
+	return c.exec("", "SELECT queengate.remove_owner($1, $2)", c.tenant, caller.UserID)
 }
 
 func removeOwner(c *call) (wire.OK, error) {

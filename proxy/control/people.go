@@ -17,7 +17,7 @@ func peopleRoutes() []route {
 		},
 		{method: "GET", console: "/people/{user}", clusterAdmins: true, summary: "Get a person with their API keys", handler: noBody(getPerson)},
 		{
-			method: "DELETE", console: "/people/{user}", freshLogin: true, query: []string{"revoke_keys"},
+			method: "DELETE", console: "/people/{user}", freshLogin: true, query: removalChoices,
 			summary: "End a person's ownership, roles and invitations in all clusters", handler: noBody(removePerson),
 		},
 	})
@@ -45,6 +45,8 @@ type personCluster struct {
 	Invite   *wire.Invite  `json:"invite,omitzero"`
 	KeyCount int           `json:"key_count" doc:"The active and pending API keys that they created, also through other keys."`
 	Keys     []wire.APIKey `json:"keys,omitzero" doc:"Those keys. Absent in lists, and for an operator key without the scope clusters."`
+
+	Webhooks []wire.MemberWebhook `json:"webhooks,omitzero" doc:"The enabled ones that they created or changed. Absent like the keys."`
 }
 
 type personRemoval struct {
@@ -99,6 +101,9 @@ func getPerson(c *call) (person, error) {
 		if err == nil && cluster.KeyCount > 0 {
 			p.Clusters[i].Keys, err = keysOfMember(c, cluster.ID, p.UserID)
 		}
+		if err == nil && p.UserID != "" {
+			p.Clusters[i].Webhooks, err = webhooksOfMember(c, cluster.ID, p.UserID)
+		}
 	}
 	return p, err
 }
@@ -115,6 +120,9 @@ func removePerson(c *call) (personRemoval, error) {
 	for _, cluster := range p.Clusters {
 		if err == nil && revoke {
 			err = revokeKeys(c, cluster.ID, cluster.Keys)
+		}
+		if err == nil {
+			err = disableWebhooksIfAsked(c, cluster.Webhooks)
 		}
 	}
 	return personRemoval{p.Clusters}, err

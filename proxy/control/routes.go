@@ -68,6 +68,8 @@ type route struct {
 	callsCells bool
 	// readOnly marks a POST that changes nothing, and so runs without the write lock.
 	readOnly bool
+	// upserts marks a PUT that creates its resource or replaces it, and so takes If-None-Match: *.
+	upserts bool
 	// text is the media type that the handler may respond with instead of JSON, by returning a *response.
 	text string
 	// apiKeys opens a console route to the cluster's API keys that have the read scope.

@@ -45,6 +45,18 @@ func createTenant(c *call, in wire.TenantCreate) (_ wire.Tenant, err error) {
 	return patchTenant(c, in.TenantPatch)
 }
 
+// createTenantOfCluster creates the tenant that a new cluster names, in the cluster's transaction.
+func createTenantOfCluster(c *call, slug string, in wire.TenantPatch) (err error) {
+	if err := c.require(scopeTenants); err != nil {
+		return err
+	}
+	if c.tenant, err = value[uuid.UUID](c, "tenant", "SELECT queengate.create_tenant($1, $2)", slug, in.Name); err != nil {
+		return err
+	}
+	_, err = patchTenant(c, in)
+	return err
+}
+
 func patchTenant(c *call, in wire.TenantPatch) (wire.Tenant, error) {
 	if in.ExternalID != nil {
 		// A pasted id often brings characters that the dashboard does not show, and would then match nothing in a billing system.

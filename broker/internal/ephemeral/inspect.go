@@ -15,7 +15,7 @@ func (s *Service) list(x *httpapi.Exchange) error {
 			q := t.queues[name]
 			rows = append(rows, wire.EphemeralQueue{
 				Queue: name, Tier: q.tier(), Depth: q.length, Bytes: q.bytes,
-				Partitions: len(q.partitions), Groups: len(q.groups), Drops: q.drops, Options: q.options,
+				Partitions: len(q.partitions), Groups: len(q.groups), Drops: q.drops, Options: q.options, Version: q.version(),
 			})
 		}
 		// cellBytes is the caller's own total: the cell's would reveal other tenants' activity.
@@ -35,6 +35,14 @@ func (s *Service) depth(x *httpapi.Exchange) error {
 		}
 		return q.depth(group), nil
 	})
+}
+
+// version identifies the declared options. It is 0 for an implicit queue, which has none.
+func (q *queue) version() int64 {
+	if !q.declared {
+		return 0
+	}
+	return wire.SettingsVersion(q.options)
 }
 
 func (q *queue) tier() string {

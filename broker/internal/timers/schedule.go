@@ -34,6 +34,9 @@ func (s *Service) Prepare(caller *authn.Identity, ops []wire.TimerOp) (*store.Ti
 	for i := range ops {
 		op := &ops[i]
 		call.Writes[i].Op = op
+		if op.IfAbsent && len(ops) > 1 {
+			return nil, wire.Errorf(wire.InvalidRequest, "a timer operation with expect must be the only one in its request")
+		}
 		if !op.Cancel {
 			schedules = append(schedules, &call.Writes[i])
 			pairs = append(pairs, store.Pair{Queue: op.Queue, Partition: op.Partition})

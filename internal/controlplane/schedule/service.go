@@ -4,6 +4,7 @@
 package schedule
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -77,6 +78,13 @@ func (s *Service) inTurn(cluster uuid.UUID, outcome wire.Outcome, run func(conte
 
 const shownColumns = "name, queue, partition, cron, timezone, next_tick, next_local, last_result"
 
+const selectWithPayload = "SELECT " + shownColumns + ", payload FROM queengate.schedules WHERE cluster_id = $1 AND name = $2"
+
+// versionOf leaves out what a tick changes.
+func versionOf(s wire.Schedule, payload []byte) int64 {
+	return wire.SettingsVersion(s.Queue, s.Partition, s.Cron, s.Timezone, s.Paused, string(payload))
+}
+
 // scanSchedule reads shownColumns, and any further columns into more.
 func scanSchedule(row pgx.Row, more ...any) (s wire.Schedule, err error) {
 	var next *time.Time
@@ -130,17 +138,24 @@ func (s *Service) Put(c *plans.Cluster, name string, config wire.ScheduleConfig)
 			if err != nil {
 				return err
 			}
-			var sameTimes, paused bool
-			err = tx.QueryRow(ctx, "SELECT cron = $3 AND timezone = $4, next_tick IS NULL FROM queengate.schedules WHERE cluster_id = $1 AND name = $2",
-				c.ID, name, config.Cron, config.Timezone).Scan(&sameTimes, &paused)
+			var encrypted []byte
+			old, err := scanSchedule(tx.QueryRow(ctx, selectWithPayload, c.ID, name), &encrypted)
+			exists := err == nil
 			if errors.Is(err, pgx.ErrNoRows) {
 				shadowed, err = checkLimit(ctx, tx, c)
 			}
 			if err != nil {
 				return err
 			}
-			if config.Paused != nil && *config.Paused != paused {
-				sameTimes, paused = false, *config.Paused
+			paused := *cmp.Or(config.Paused, &old.Paused)
+			sameTimes := exists && old.Cron == config.Cron && old.Timezone == config.Timezone && old.Paused == paused
+			var current int64
+			if exists && config.Expect != nil {
+				stored, err := s.decrypt(c.ID, name, encrypted)
+				if err != nil {
+					return err
+				}
+				current = versionOf(old, stored)
 			}
 			var next *time.Time
 			var local string
@@ -150,7 +165,11 @@ func (s *Service) Put(c *plans.Cluster, name string, config wire.ScheduleConfig)
 			}
 			saved, err = scanSchedule(tx.QueryRow(ctx, putSchedule,
 				c.ID, name, config.Queue, config.Partition, config.Cron, config.Timezone, payload, s.keyID, next, sameTimes, local))
-			return err
+			if err != nil {
+				return err
+			}
+			saved.Version = versionOf(saved, config.Payload)
+			return wire.CheckExpect(config.Expect, current, saved.Version, "schedule") // an error rolls the write back
 		})
 	})
 	return saved, shadowed, err
@@ -210,12 +229,13 @@ func (s *Service) SetPaused(cluster uuid.UUID, name string, paused bool) (saved 
 func (s *Service) Get(cluster uuid.UUID, name string, withPayload bool) (found wire.Schedule, _ error) {
 	var encrypted []byte
 	err := s.inTurn(cluster, wire.OutcomeNone, func(ctx context.Context) (err error) {
-		row := s.pool.QueryRow(ctx, "SELECT "+shownColumns+", payload FROM queengate.schedules WHERE cluster_id = $1 AND name = $2", cluster, name)
+		row := s.pool.QueryRow(ctx, selectWithPayload, cluster, name)
 		found, err = scanSchedule(row, &encrypted)
 		return err
 	})
 	if found.PayloadWithheld = !withPayload; err == nil && withPayload {
 		found.Payload, err = s.decrypt(cluster, name, encrypted)
+		found.Version = versionOf(found, found.Payload)
 	}
 	return found, err
 }

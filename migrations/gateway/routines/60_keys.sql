@@ -189,6 +189,7 @@ $$;
 
 -- rotate_api_key creates a key with the same name, scopes, restriction, addresses and limits, which both keys share. The old key
 -- stays valid for p_overlap, but not beyond its expiry. Without p_expires_at the new key gets the old one's lifetime.
+-- An earlier rotation has cut that short, so a key that is rotated again takes the lifetime of its newest replacement.
 CREATE OR REPLACE FUNCTION queengate.rotate_api_key(
     p_cluster uuid, p_key uuid, p_hash bytea, p_public_id text, p_overlap interval DEFAULT '1 day',
     p_expires_at timestamptz DEFAULT NULL) RETURNS uuid
@@ -212,7 +213,12 @@ BEGIN
     IF p_overlap IS NULL OR p_overlap < interval '0' OR p_overlap > interval '90 days' THEN
         RAISE EXCEPTION 'the overlap must be within 0 and 90 days' USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    v_expires := coalesce(p_expires_at, now() + (v_old.expires_at - greatest(v_old.created_at, v_old.not_before)));
+    WITH RECURSIVE chain AS (
+        SELECT id, expires_at, created_at, not_before FROM queengate.api_keys WHERE id = p_key
+        UNION
+        SELECT k.id, k.expires_at, k.created_at, k.not_before FROM queengate.api_keys k JOIN chain ON k.rotated_from = chain.id)
+    SELECT coalesce(p_expires_at, now() + (expires_at - greatest(created_at, not_before))) INTO v_expires FROM chain
+    WHERE NOT EXISTS (SELECT FROM queengate.api_keys WHERE rotated_from = chain.id) ORDER BY created_at DESC LIMIT 1;
     v_id := queengate.issue_api_key(p_cluster, v_old.name, p_hash, p_public_id,
         v_old.scopes || ARRAY(SELECT jsonb_array_elements_text(v_old.restricted -> 'scopes')), NULL, v_expires, v_old.allowed_cidrs,
         v_old.restricted -> 'only');
