@@ -129,7 +129,7 @@ func (a *app) updateClusterCommand() *cobra.Command {
 		}
 		return clusterTable.printer(a)(c.UpdateCluster(ctx, args[0], patch, etag))
 	}, a.clusterNames())
-	cmd.Example = "  queenctl clusters update acme --plan pro --limit max_retained_bytes=50GiB --mode msgs=shadow"
+	cmd.Example = "  queenctl clusters update CLUSTER --plan pro --limit max_retained_bytes=50GiB --mode msgs=shadow"
 	flags.register(a, cmd)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "preview the change against the last 24 hours, and save nothing")
 	cmd.MarkFlagsOneRequired("plan", "limit", "mode", "spread", "cors-origins")

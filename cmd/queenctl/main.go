@@ -81,8 +81,8 @@ func (a *app) rootCommand() *cobra.Command {
 		Use:   "queenctl",
 		Short: "Work with Queengate's queues and administer its tenants",
 		Example: `  export QUEENCTL_URL=https://acme.example.com QUEENCTL_KEY=your-key
-  queenctl push orders '{"id": 1}'
-  queenctl tail orders
+  queenctl push queengate-sample '{"id": 1}'
+  queenctl tail queengate-sample
 
   # With a token that another program renews, on a host that clusters share:
   QUEENCTL_CLUSTER=acme queenctl --key-file /run/secrets/token queues list

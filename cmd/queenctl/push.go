@@ -46,11 +46,11 @@ func (t pushTotals) sum() int64 { return t.Queued + t.Buffered + t.Duplicate }
 func (a *app) pushCommand() *cobra.Command {
 	p := &pusher{app: a, batchSize: defaultBatchSize, nextLine: 1}
 	cmd := command(a.data, "push QUEUE [JSON]", "Push one message, or JSON Lines from a file or standard input", p.run, a.queueNames())
-	cmd.Example = `  queenctl push orders '{"id": 1}' --partition customer-7
-  queenctl push reminders '{"cart": 42}' --delay 30m --id cart-42
-  queenctl push scans '{"library": 7}' --id scan-7 --dedup-until finished
-  queenctl push orders -f orders.jsonl --id-field id --partition-field customer.id
-  queenctl tail orders --all --json | queenctl push orders-copy --envelope`
+	cmd.Example = `  queenctl push queengate-sample '{"id": 1}' --partition customer-7
+  queenctl push queengate-sample '{"cart": 42}' --delay 30m --id cart-42
+  queenctl push queengate-sample '{"library": 7}' --id scan-7 --dedup-until finished
+  queenctl push queengate-sample -f orders.jsonl --id-field id --partition-field customer.id
+  queenctl tail queengate-sample --all --json | queenctl push queengate-sample-copy --envelope`
 	f := cmd.Flags()
 	f.StringArrayVarP(&p.files, "file", "f", nil, "JSON Lines `file` with one payload per line; repeat for more (default standard input)")
 	itemFlags(cmd, &p.format.defaults)

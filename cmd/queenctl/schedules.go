@@ -58,7 +58,7 @@ func (a *app) setScheduleCommand(names lister) *cobra.Command {
 		return a.printSchedule(s)
 	}
 	cmd := command(a.data, "set NAME QUEUE CRON JSON", "Create or change a schedule", set, names, a.queueNames())
-	cmd.Example = `  queenctl schedules set nightly reports '30 2 * * *' '{"report": "sales"}' --timezone Europe/Berlin`
+	cmd.Example = `  queenctl schedules set queengate-sample queengate-sample '30 2 * * *' '{"report": "sales"}' --timezone Europe/Berlin`
 	cmd.Flags().StringVarP(&config.Partition, "partition", "p", "", "`name` of the partition (default: unchanged)")
 	cmd.Flags().StringVar(&config.Timezone, "timezone", "", "IANA `name` of the time zone (default: unchanged, or UTC)")
 	return cmd

@@ -45,7 +45,7 @@ func (a *app) scheduleCommand() *cobra.Command {
 			}
 			return a.printf(results[0], "Timer %s %s for %s.", args[1], results[0].Status, cell(results[0].DeliverAt))
 		}, a.queueNames())
-	cmd.Example = `  queenctl timers schedule reminders cart/42 30m '{"cart": 42}'`
+	cmd.Example = `  queenctl timers schedule queengate-sample cart/42 30m '{"cart": 42}'`
 	itemFlags(cmd, &format.defaults)
 	return cmd
 }

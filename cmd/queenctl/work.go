@@ -49,8 +49,8 @@ func (a *app) workCommand() *cobra.Command {
 	cmd := command(a.workClient, "work QUEUE [flags] {--post URL | -- COMMAND [ARG...]}", "Run a command, or call a web application, for each job",
 		func(ctx context.Context, c *client.Client, args []string) error { return a.work(ctx, c, w, args) }, a.queueNames())
 	cmd.Long, cmd.Args = workHelp, w.check
-	cmd.Example = `  queenctl work thumbnails --concurrency 4 -- ./resize.sh
-  queenctl work mail --concurrency 16 --post http://127.0.0.1:3000/jobs`
+	cmd.Example = `  queenctl work queengate-sample --concurrency 4 -- ./resize.sh
+  queenctl work queengate-sample --concurrency 16 --post http://127.0.0.1:3000/jobs`
 	f := cmd.Flags()
 	f.StringVar(&w.post, "post", "", "post each job to this `URL` instead of running a command")
 	f.Var(parsed(&w.expect, parseSuccessStatus), "expect", "the only `status` that completes a posted job (default 204)")

@@ -71,8 +71,10 @@ func writeExample(b *strings.Builder, c *credentials) {
 	field := func(name string) string {
 		return fmt.Sprintf(`$(printf %%s "$popped" | sed 's/.*"%s":"\([^"]*\)".*/\1/')`, name)
 	}
-	fmt.Fprintf(b, "curl -sS %s '%s/api/v1/push' -d '{\"items\":[{\"queue\":\"hello\",\"payload\":{\"n\":1}}]}'\n", auth, c.GatewayURL)
-	fmt.Fprintf(b, "popped=$(curl -sS %s '%s/api/v1/pop/queue/hello?batch=1&wait=true&timeout=2000'); echo \"$popped\"\n", auth, c.GatewayURL)
+	const queue = "queengate-sample" // a name that no application would choose
+	fmt.Fprintf(b, `curl -sS %s '%s/api/v1/push' -d '{"items":[{"queue":"%s","payload":{"n":1}}]}'`+"\n", auth, c.GatewayURL, queue)
+	fmt.Fprintf(b, "popped=$(curl -sS %s '%s/api/v1/pop/queue/%s?batch=1&wait=true&timeout=2000'); echo \"$popped\"\n",
+		auth, c.GatewayURL, queue)
 	fmt.Fprintf(b, "curl -sS %s '%s/api/v1/ack' "+
 		"-d \"{\\\"transactionId\\\":\\\"%s\\\",\\\"partitionId\\\":\\\"%s\\\",\\\"leaseId\\\":\\\"%s\\\"}\"\n\n",
 		auth, c.GatewayURL, field("transactionId"), field("partitionId"), field("leaseId"))

@@ -52,7 +52,7 @@ test('restrict a key and an issuer rule to some queues', async ({ ui, server }) 
   await ui.submit('Create key', { 'Push to': 'invoices billing.*' });
   await ui.expectError('Push to: “invoices billing.*” is ambiguous');
   await ui.submit('Create key', { 'Push to': 'invoices, billing.*' });
-  await expect(ui.dialog).toContainText('"queue":"invoices"');
+  await expect(ui.dialog).toContainText('{"items":[]}');
   const call = client(server.gateway_url, await ui.take('Key'));
   const push = (queue: string) => call('POST', '/api/v1/push', { items: [{ queue, payload: 1 }] });
   await push('billing.eu');

@@ -41,7 +41,7 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
   await test.step('pastes the curl line and sees the message', async () => {
     expect(push()).toBe(201);
     await admin.go('Queues');
-    await admin.follow('orders');
+    await admin.follow('queengate-sample');
     await expect(admin.stat('Waiting')).toHaveText('1');
     await expect(admin.row('{"hello":"world"}')).toBeVisible();
   });

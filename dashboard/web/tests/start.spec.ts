@@ -43,9 +43,11 @@ test('the getting-started examples run as shown, in every language', async ({ ui
   const inProject = { cwd: project, env };
   const withEnvironment = async (script: string) => `set -e\n${await shown('Environment')}\n${script}`;
   const script = await withEnvironment(`${await shown('Push example')}\n${await shown('Consume example')}`);
-  await tenant.api('POST', '/configure', { queue: 'orders', options: { retentionSeconds: 60 } }); // inactive
+  await tenant.api('POST', '/configure', { queue: 'queengate-sample', options: { retentionSeconds: 60 } }); // inactive
   expect(paste(script, inProject)).toContain('"data":{"hello":"world"}');
-  expect(await tenant.api('GET', '/resources/queues/orders')).toMatchObject({ options: { retentionSeconds: 0 } });
+  expect(await tenant.api('GET', '/resources/queues/queengate-sample')).toMatchObject({
+    options: { retentionSeconds: 0 },
+  });
   const anyLanguage = ui.main.getByRole('link', { name: 'any language' });
   await expect(anyLanguage).toHaveAttribute('href', '/docs/guides/any-language');
 
@@ -61,7 +63,10 @@ test('the getting-started examples run as shown, in every language', async ({ ui
     const card = ui.main.locator('.card').filter({ hasText: new RegExp(`\\d\\. ${name} `) });
     const file = `${project}/${await card.locator('p code').innerText()}`;
     mkdirSync(dirname(file), { recursive: true });
-    writeFileSync(file, (await shown(`${name} example`)).replace(/(["'])orders\1/g, `$1orders-${language}$1`));
+    writeFileSync(
+      file,
+      (await shown(`${name} example`)).replace(/(["'])queengate-sample\1/g, `$1queengate-sample-${language}$1`),
+    );
     // The compiler and Node's types come from the dashboard's packages, because the test has no registry.
     return withEnvironment((await shown(`${name} command`)).replace(/^npm install .*/, ''));
   }
@@ -100,7 +105,12 @@ test('the getting-started examples run as shown, in every language', async ({ ui
   await expect(ui.field('Push example')).toContainText('package main');
   await expect(ui.field('Environment')).toContainText('KEY=your-key');
 
-  for (const queue of ['orders', 'orders-Go', 'orders-TypeScript', 'orders-Python']) {
+  for (const queue of [
+    'queengate-sample',
+    'queengate-sample-Go',
+    'queengate-sample-TypeScript',
+    'queengate-sample-Python',
+  ]) {
     expect(await tenant.api('GET', `/resources/queues/${queue}/storage`)).toMatchObject({
       completedRetentionSeconds: 3600,
     });

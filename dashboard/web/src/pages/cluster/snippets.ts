@@ -2,10 +2,13 @@ import type { Restriction } from '../../api/control';
 import { standalone } from '../../api/session';
 
 const api = `${location.origin}/api/v1`;
-const pushBody = '{"items":[{"queue":"orders","payload":{"hello":"world"}}]}';
-const configureBody =
-  '{"queue":"orders","mode":"merge","options":{"retentionEnabled":true,"retentionSeconds":0,"completedRetentionSeconds":3600}}';
-const pop = '/pop/queue/orders?consumerGroup=workers&subscriptionMode=all&wait=true';
+
+/** The only queue that a sample may change. It must be a name that no application would choose. */
+export const sampleQueue = 'queengate-sample';
+
+const pushBody = `{"items":[{"queue":"${sampleQueue}","payload":{"hello":"world"}}]}`;
+const configureBody = `{"queue":"${sampleQueue}","mode":"merge","options":{"retentionEnabled":true,"retentionSeconds":0,"completedRetentionSeconds":3600}}`;
+const pop = `/pop/queue/${sampleQueue}?consumerGroup=workers&subscriptionMode=all&wait=true`;
 
 const curl = (key: string) => (standalone ? 'curl -sS' : `curl -sS -H "Authorization: Bearer ${key}"`);
 const curlConfigure = (key: string) => `${curl(key)} '${api}/configure' -d '${configureBody}'`;
@@ -17,16 +20,16 @@ const shellQuoted = (text: string) => `'${text.replaceAll("'", String.raw`'\''`)
 /** A name that the first pattern of a list allows. */
 const example = (patterns: string[] = []) => patterns[0]?.replace(/\*$/, 'example');
 
+/** A restricted key can use only real queues, so its command must not push, pop or create a group. */
 function restrictedCommand(key: string, scopes: string[], only: Restriction) {
-  const [pushTo, popFrom] = [example(only.produce), example(only.consume)];
-  if (pushTo && scopes.includes('produce')) {
-    const body = JSON.stringify({ items: [{ queue: pushTo, payload: { hello: 'world' } }] });
-    return `${curl(key)} '${api}/push' -d ${shellQuoted(body)}`;
-  }
-  const queue = encodeURIComponent(popFrom ?? pushTo ?? '');
-  let path = queue ? `/resources/queues/${queue}/depth` : `/kv/${example(only.kv)}/example`;
-  if (popFrom && scopes.includes('consume')) path = `/pop/queue/${queue}?consumerGroup=example&subscriptionMode=all`;
-  return `${curl(key)} ${shellQuoted(api + path)}`;
+  const get = (path: string) => `${curl(key)} ${shellQuoted(api + path)}`;
+  const post = (path: string, body: object) => `${get(path)} -d ${shellQuoted(JSON.stringify(body))}`;
+  const [consumed, namespace] = [example(only.consume), example(only.kv)];
+  const queue = consumed ?? example(only.produce);
+  if (queue && scopes.some((scope) => scope.startsWith('read')))
+    return get(`/resources/queues/${encodeURIComponent(queue)}/depth`);
+  if (consumed && scopes.includes('consume')) return post('/partitions/changed', { entries: [{ queue: consumed }] });
+  return namespace ? get(`/kv/${namespace}/example`) : post('/push', { items: [] });
 }
 
 /** A route of the console API for each scope that opens no queue route. */
@@ -39,7 +42,7 @@ const consoleRoutes: Record<string, string> = {
   billing: 'statements',
 };
 
-/** A command that a key with these rights may run. */
+/** A command that a key with these rights may run, and that changes at most the sample queue. */
 export function firstCommand(key: string, scopes: string[], only?: Restriction) {
   const routes = scopes.map((scope) => consoleRoutes[scope]);
   if (routes.every(Boolean)) return `${curl(key)} '${location.origin}/api/console/${routes[0] ?? 'keys'}'`;
@@ -66,7 +69,7 @@ const typescriptProgram = (name: string, body: string, setUp = ''): Example => (
   code: `import { Queengate } from 'queengate';
 
 const qg = new Queengate({ url: process.env.URL!${standalone ? '' : ', key: process.env.KEY'} });
-const orders = qg.queue('orders');
+const queue = qg.queue('${sampleQueue}');
 
 ${body}`,
 });
@@ -74,13 +77,13 @@ ${body}`,
 const typescript = {
   push: typescriptProgram(
     'push',
-    `await orders.configure({ completedRetentionMs: 3_600_000 });
-await orders.push({ hello: 'world' });`,
+    `await queue.configure({ completedRetentionMs: 3_600_000 });
+await queue.push({ hello: 'world' });`,
     'npm install --save-dev typescript @types/node\n',
   ),
   consume: typescriptProgram(
     'consume',
-    `await orders.consume({ group: 'workers', from: 'all' }, (message) => {
+    `await queue.consume({ group: 'workers', from: 'all' }, (message) => {
   console.log(message.data); // returning acknowledges the message
 });`,
   ),
@@ -94,7 +97,7 @@ const pythonProgram = (name: string, body: string): Example => ({
 from queengate import Queengate
 
 with Queengate(os.environ["URL"]${standalone ? '' : ', os.environ["KEY"]'}) as qg:
-    orders = qg.queue("orders")
+    queue = qg.queue("${sampleQueue}")
 
 ${body}`,
 });
@@ -102,15 +105,15 @@ ${body}`,
 const python = {
   push: pythonProgram(
     'push',
-    `    orders.configure(retain_completed=3600)
-    orders.push({"hello": "world"})`,
+    `    queue.configure(retain_completed=3600)
+    queue.push({"hello": "world"})`,
   ),
   consume: pythonProgram(
     'consume',
     `    def handle(message):
         print(message.data)  # returning acknowledges the message
 
-    orders.consume(handle, group="workers", start="all")`,
+    queue.consume(handle, group="workers", start="all")`,
   ),
 };
 
@@ -141,17 +144,17 @@ const go = {
   push: goProgram(
     'push',
     ['time'],
-    `	if _, err := c.Configure(ctx, "orders", client.QueueOptions{CompletedRetention: new(time.Hour)}); err != nil {
+    `	if _, err := c.Configure(ctx, "${sampleQueue}", client.QueueOptions{CompletedRetention: new(time.Hour)}); err != nil {
 		log.Fatal(err)
 	}
-	if _, err := c.Push(ctx, client.Item{Queue: "orders", Payload: map[string]string{"hello": "world"}}); err != nil {
+	if _, err := c.Push(ctx, client.Item{Queue: "${sampleQueue}", Payload: map[string]string{"hello": "world"}}); err != nil {
 		log.Fatal(err)
 	}`,
   ),
   consume: goProgram(
     'consume',
     ['fmt'],
-    `	log.Fatal(c.Consume(ctx, "orders", func(ctx context.Context, m *client.Message) error {
+    `	log.Fatal(c.Consume(ctx, "${sampleQueue}", func(ctx context.Context, m *client.Message) error {
 		fmt.Println(string(m.Data))
 		return nil // acknowledges the message
 	}, client.ConsumeOptions{PopOptions: client.PopOptions{Group: "workers", SubscriptionMode: client.FromAll}}))`,

@@ -18,6 +18,7 @@ import {
   installation,
   kafkaSettings,
   languages,
+  sampleQueue,
   snippets,
   type Example,
   type Packages,
@@ -127,7 +128,7 @@ export function GettingStarted() {
       )}
       <Card
         title={`${first}. Push a message`}
-        about="The queue keeps completed messages for an hour, so that they do not fill your storage."
+        about={`The examples use only the queue ${sampleQueue}, which keeps completed messages for an hour. Choose another name for real work.`}
       >
         <Program name="Push" of={push} />
         <Loaded query={totals}>
