@@ -9,7 +9,7 @@ test('declare, configure, inspect, clear and delete an ephemeral queue', async (
   await tenant.api('GET', `/ephemeral/pop?queue=${encodeURIComponent(queue)}&group=screens`);
   await ui.click('Declare queue');
   await ui.submit('Save', { Name: queue });
-  await ui.expectError('already declared');
+  await ui.expectError('already exists');
   await ui.click('Cancel');
   await ui.click('Configure', ui.row(queue));
   await ui.save('Save', { 'Time to live': '10 min' });

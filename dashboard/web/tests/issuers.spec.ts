@@ -57,9 +57,10 @@ test('edit every field of an issuer, and keep them in a later edit', async ({ ui
 test('an edit sends back the fields that the form does not know', async ({ ui, tenant, server }) => {
   const settings = { issuer, audience: ['a, b'], algorithms: ['EdDSA'], rules: [], active: true };
   await server.admin('PUT', `/tenants/${tenant.slug}/issuers/corp`, settings);
-  await ui.page.route(/\/api\/console\/issuers(\?|$)/, async (route) => {
-    const { items } = (await (await route.fetch()).json()) as { items: object[] };
-    await route.fulfill({ json: { items: items.map((item) => ({ ...item, newer: 1 })) } });
+  await ui.page.route('**/api/console/issuers/corp', async (route, request) => {
+    if (request.method() !== 'GET') return route.fallback();
+    const response = await route.fetch();
+    await route.fulfill({ response, json: { ...((await response.json()) as object), newer: 1 } });
   });
   await ui.open('settings');
   await ui.click('Edit');

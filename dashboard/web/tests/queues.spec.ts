@@ -179,7 +179,10 @@ test('page, replay and delete dead letters, singly and in bulk', async ({ ui, te
   await ui.submit('Replay all', { 'Error contains': 'declined', 'At most': '5', 'Destination queue': 'retries' });
   await ui.expectError('needs both');
   await expect(ui.dialog).toContainText('Affects5 dead letters');
-  await ui.save('Replay all', { 'Destination partition': 'all', 'Messages per second': '2' });
+  await ui.submit('Replay all', { 'Destination partition': 'all', 'Messages per second': '2' });
+  await ui.expectError('No queue has this name');
+  await tenant.api('POST', '/configure', { queue: 'retries' });
+  await ui.save('Replay all');
   await ui.page.mouse.move(0, 0); // a table under the pointer keeps the rows that leave in the background
   await expect(ui.row('Done')).toContainText('5 of 5 replayed');
   await expect(ui.row('billing')).toHaveCount(33);

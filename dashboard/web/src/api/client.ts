@@ -1,7 +1,7 @@
 // Adds the session's credentials and the selected cluster to requests.
 import { route } from '../lib/router';
 import type { Me } from './accounts';
-import { ApiError, etagOf, send, type Options } from './http';
+import { ApiError, isUnconfirmed, send, toApiError, type Options, type Version } from './http';
 import { explainLimitError } from './limits';
 import { session, standalone } from './session';
 
@@ -38,41 +38,65 @@ async function sendWithToken<T>(method: string, url: string, options: Options, r
   }
 }
 
+/** The last write to each URL, if its response was lost. */
+const lostWrites = new Map<string, { request: string; key: string }>();
+
+/** Called when the user leaves a form: the same request from another form is a new one. */
+export const forgetLostWrites = () => lostWrites.clear();
+
+/** Sends a write to the console or admin API. The repeat of a lost one has its Idempotency-Key, so it runs only once. */
+async function sendOnce<T>(method: string, url: string, options: Options): Promise<T> {
+  const request = JSON.stringify([method, options.body]);
+  const lost = lostWrites.get(url);
+  const key = lost?.request === request ? lost.key : crypto.getRandomValues(new Uint32Array(4)).join('-');
+  lostWrites.delete(url);
+  try {
+    return await sendWithCookie<T>(method, url, {
+      ...options,
+      headers: { ...options.headers, 'Idempotency-Key': key },
+    });
+  } catch (error) {
+    if (key === lost?.key || isUnconfirmed(toApiError(error))) lostWrites.set(url, { request, key });
+    throw error;
+  }
+}
+
+function transportFor(method: string, url: string) {
+  if (/^\/(api|streams)\/v1\//.test(url)) return sendWithToken;
+  return method !== 'GET' && url.startsWith('/api/') ? sendOnce : sendWithCookie;
+}
+
 async function call<T>(
   method: string,
   url: string,
-  options: Options & { cluster?: string },
-  basedOn?: object,
+  { cluster = route.get().params.cluster, version, ...options }: Options & { cluster?: string; version?: Version },
 ): Promise<T> {
   if (standalone) return send(method, url, options);
-  const cluster = options.cluster ?? route.get().params.cluster;
-  const etag = basedOn && etagOf(basedOn);
   const headers = {
     ...(cluster && { 'X-Queen-Act-Cluster': encodeURIComponent(cluster) }),
-    ...(etag && { 'If-Match': etag }),
+    ...(typeof version === 'string' && { 'If-Match': version }),
+    ...(version === 0 && { 'If-None-Match': '*' }),
   };
-  const transport = /^\/(api|streams)\/v1\//.test(url) ? sendWithToken : sendWithCookie;
   try {
-    return await transport<T>(method, url, { ...options, headers });
+    return await transportFor(method, url)<T>(method, url, { ...options, headers });
   } catch (error) {
     const { state } = session.get();
     if (unauthorized(error) && state !== 'expired') session.set({ state: state === 'in' ? 'expired' : 'out' });
-    if (error instanceof ApiError && error.status === 412)
-      error.message = 'Someone else has changed this since you opened it. Close this dialog to see the current values.';
     if (error instanceof ApiError && error.field) error.message = explainLimitError(error.message, error.field);
     throw error;
   }
 }
 
 /**
- * `basedOn` is a resource that `get` returned. The write is refused if that resource has changed since.
+ * `version` comes from saveShown, and is for the console and admin APIs. Queue routes take it as `expect` in the body.
  * `cluster` replaces the selected cluster.
  */
 export const api = {
-  get: <T>(url: string, signal?: AbortSignal) => call<T>('GET', url, { signal }),
+  get: <T>(url: string, signal?: AbortSignal, cluster?: string) => call<T>('GET', url, { signal, cluster }),
   post: <T>(url: string, body?: Options['body'], cluster?: string) => call<T>('POST', url, { body, cluster }),
-  put: <T>(url: string, body: object | string, basedOn?: object) => call<T>('PUT', url, { body }, basedOn),
-  patch: <T>(url: string, body: object, basedOn?: object) => call<T>('PATCH', url, { body }, basedOn),
+  put: <T>(url: string, body: object | string, version?: Version) => call<T>('PUT', url, { body, version }),
+  patch: <T>(url: string, body: object, version?: Version, cluster?: string) =>
+    call<T>('PATCH', url, { body, version, cluster }),
   delete: <T>(url: string, cluster?: string) => call<T>('DELETE', url, { cluster }),
 };
 

@@ -39,6 +39,12 @@ export class ApiError extends Error {
   }
 }
 
+/** Whether a write that failed with this error may have been carried out. */
+export const isUnconfirmed = ({ status }: ApiError) => status === 0 || status >= 500;
+
+/** An ETag, or the `version` that a queue route returned. 0 stands for a resource that does not exist. */
+export type Version = string | number;
+
 export const invalid = (field: string, error: string) => new ApiError({ field, error });
 
 export function toApiError(error: unknown): ApiError {

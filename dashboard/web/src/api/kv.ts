@@ -1,5 +1,8 @@
-import { paramsOf } from '../lib/router';
+import { sameJSON } from '../lib/json';
+import { paramsOf, withQuery } from '../lib/router';
 import { api } from './client';
+import { ApiError } from './http';
+import { fields, saveShown } from './save';
 
 export interface Namespace {
   namespace: string;
@@ -25,11 +28,27 @@ export function fetchKeys<Page>(url: string) {
 export const fetchEntry = (url: string) => run({ ...paramsOf(url), op: 'get' });
 
 /** Runs one operation. The value is sent as typed, so that large numbers stay exact. */
-export async function run(operation: object, value = 'null') {
+async function run(operation: object, value = 'null') {
   const body = `[${JSON.stringify(operation).slice(0, -1)},"value":${value}}]`;
   const { results } = await api.post<{ results: [Entry & { found?: boolean; reason?: string }] }>('/api/v1/kv', body);
-  const [result] = results;
-  if (result.reason === 'exists') throw new Error('This key already exists.');
-  if (result.reason) throw new Error('The key has changed or expired. Close this dialog to see its current state.');
-  return result;
+  return results[0];
+}
+
+/** Sets a key to the JSON text `value`, or deletes it if there is none. `opened` is absent for a new key. */
+export function writeKey(ns: string, key: string, opened?: Entry, value?: string, expiry?: object) {
+  const url = withQuery('entry', { ns, key });
+  return saveShown<Entry, Entry>({
+    url,
+    read: () => fetchEntry(url).then((entry) => (entry.found ? entry : undefined)),
+    opened,
+    shown: fields('version'),
+    nameField: 'key',
+    async write(expect) {
+      const result = await run({ op: value === undefined ? 'delete' : 'put', ns, key, expect, ...expiry }, value);
+      // KV refuses the repeat of a write too, and returns the current value.
+      const repeated = value === undefined ? result.reason === 'absent' : sameJSON(result.value, value);
+      if (result.reason && !repeated) throw new ApiError({}, 412);
+      return result;
+    },
+  });
 }

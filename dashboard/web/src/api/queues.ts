@@ -44,6 +44,8 @@ export interface Partition {
 export const listedPartitions = 50_000;
 
 export interface QueueDetail {
+  id: string;
+  version: number;
   name: string;
   createdAt: string;
   options: QueueOptions;

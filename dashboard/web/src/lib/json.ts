@@ -50,3 +50,18 @@ export function indent(text: string): string {
 /** Removes needless escapes from the strings in JSON text. The broker escapes angle brackets in trace data. */
 export const unescapeStrings = (text: string) =>
   text.replace(token, (t) => (t.startsWith('"') ? JSON.stringify(JSON.parse(t)) : t));
+
+/** Sorts the members of objects, and keeps numbers as text so that large ones stay exact. */
+function canonical(text: string) {
+  const quoted = text.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, (token) =>
+    token.startsWith('"') ? `"s${token.slice(1)}` : `"${token}"`,
+  );
+  const sorted = (_: string, value: unknown) =>
+    value instanceof Object && !Array.isArray(value)
+      ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : value;
+  return JSON.stringify(JSON.parse(quoted, sorted));
+}
+
+/** Whether two JSON texts have the same value. */
+export const sameJSON = (a: string | undefined, b: string) => a !== undefined && canonical(a) === canonical(b);

@@ -1,6 +1,7 @@
 import { Plus, X } from 'lucide-preact';
 import { Fragment, type RenderableProps, type VNode } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { forgetLostWrites } from '../api/client';
 import { refresh, type Query } from '../api/query';
 import { can, currentCluster, onOperatorPage, session, standalone, type Role } from '../api/session';
 import { showName } from '../lib/names';
@@ -15,7 +16,11 @@ let opened = 0;
 
 /** Shows a dialog in place of any other. It keeps the props it was opened with while the page refreshes. */
 export const openDialog = (dialog: VNode) => current.set(<Fragment key={++opened}>{dialog}</Fragment>);
-export const closeDialog = () => current.set(null);
+
+export function closeDialog() {
+  forgetLostWrites();
+  current.set(null);
+}
 
 export function DialogHost() {
   // A dialog must not outlive its page: it would act on whichever cluster is selected next.

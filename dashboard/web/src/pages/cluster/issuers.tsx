@@ -1,8 +1,9 @@
 import { ShieldCheck } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import { listAll, type Issuer } from '../../api/control';
-import { invalid, path } from '../../api/http';
+import type { Issuer } from '../../api/control';
+import { path } from '../../api/http';
+import { fields, saveShown } from '../../api/save';
 import { readName, readNames, showNames } from '../../lib/names';
 import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
@@ -97,12 +98,8 @@ const readOnly = { id: undefined, name: undefined, created_at: undefined, warnin
 
 function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
   async function save(values: Values) {
-    const name = issuer?.name ?? values.text('name');
-    if (!issuer && (await listAll<Issuer>(url)).some((i) => i.name === name))
-      throw invalid('name', 'An issuer with this name already exists.');
-    const { warning } = await api.put<Issuer>(url + path`/${name}`, {
-      ...issuer, // PUT replaces everything, and a newer gateway may have fields that this form lacks
-      ...readOnly,
+    const target = url + path`/${issuer?.name ?? values.text('name')}`;
+    const config = {
       issuer: values.text('issuer'),
       audience: readAudience(values, issuer),
       jwks_url: values.optional('jwks_url'),
@@ -110,6 +107,14 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
       algorithms: values.checked('algorithms'),
       rules: values.json('rules'),
       active: values.has('active'),
+    };
+    const { warning } = await saveShown({
+      url: target,
+      opened: issuer,
+      shown: fields(...Object.keys(config)),
+      nameField: 'name',
+      // PUT replaces everything, and a newer gateway may have fields that this form lacks.
+      write: (version, current) => api.put<Issuer>(target, { ...current, ...readOnly, ...config }, version),
     });
     return warning ? 'Issuer saved, with a warning' : 'Issuer saved';
   }

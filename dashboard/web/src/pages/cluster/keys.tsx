@@ -2,6 +2,7 @@ import { KeyRound } from 'lucide-preact';
 import { api } from '../../api/client';
 import type { ApiKey, Key, KeyCreator, Limits } from '../../api/control';
 import { keyLimits, limitField, showLimit } from '../../api/limits';
+import { patchShown } from '../../api/save';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Confirm, ConfirmButton, Dialog, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
@@ -65,6 +66,7 @@ export function Secret({ secret, command }: { secret: string; command: string })
       <Notice tone="warn">Copy the key now. You cannot look it up later.</Notice>
       <Code label="Key" text={secret} />
       <h3>Try it</h3>
+      <p>This command checks that the key works. It leaves your applications' queues as they are.</p>
       <Code label="Command" text={command} />
     </Dialog>
   );
@@ -208,7 +210,7 @@ export function NewKeyButton({ preset, onCreated }: NewKeyProps) {
 
 function EditLimits({ of: key }: { of: ApiKey }) {
   const save = (values: Values) =>
-    api.patch(`${url}/${key.id}`, { limits: readLimits(values) }).then(() => 'Key limits saved');
+    patchShown(`${url}/${key.id}`, key, { limits: readLimits(values) }).then(() => 'Key limits saved');
   return (
     <FormButton label="Limits" title={key.name} onSubmit={save}>
       <LimitFields limits={key.limits} />
@@ -217,7 +219,8 @@ function EditLimits({ of: key }: { of: ApiKey }) {
 }
 
 function EditRestriction({ of: key }: { of: ApiKey }) {
-  const patch = (change: object) => api.patch(`${url}/${key.id}`, change).then(() => 'Key restrictions saved');
+  const patch = (change: object) =>
+    patchShown(`${url}/${key.id}`, key, change, 'only').then(() => 'Key restrictions saved');
   async function save(values: Values) {
     const only = readRestriction(values);
     if (only) return patch({ only });

@@ -1,5 +1,6 @@
 import { api } from '../../api/client';
 import { refresh, slow, useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { can, currentCluster, isClosed, session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { ConfirmButton } from '../../ui/dialog';
@@ -68,7 +69,7 @@ function Delivery({ of }: { of: Settings }) {
 function Choices({ of }: { of: Settings }) {
   const cluster = currentCluster()?.slug;
   async function save(values: Values) {
-    await api.patch(url, {
+    await patchShown(url, of, {
       problems: values.has('problems'),
       ...(cluster && { muted: values.has('muted') }),
       ...(of.reads_billing && { billing: values.has('billing') }),

@@ -1,5 +1,5 @@
-import { api } from '../../api/client';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { FormButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { TextArea, type Values } from '../../ui/form';
@@ -11,8 +11,8 @@ const url = '/api/console/settings';
 
 export function ClusterSettings() {
   const query = useQuery<{ cors_origins: string[] }>(url);
-  const save = (values: Values) =>
-    api.patch(url, { cors_origins: values.list('cors_origins') }, query.data).then(() => 'Origins saved');
+  const save = (opened: object) => (values: Values) =>
+    patchShown(url, opened, { cors_origins: values.list('cors_origins') }).then(() => 'Origins saved');
   return (
     <Page title="Settings" about="How applications reach this cluster.">
       <Card
@@ -20,7 +20,7 @@ export function ClusterSettings() {
         about="Web pages that may call the queue API of this cluster."
         actions={
           query.data && (
-            <FormButton label="Edit origins" title="Browser access" onSubmit={save}>
+            <FormButton label="Edit origins" title="Browser access" onSubmit={save(query.data)}>
               <TextArea
                 name="cors_origins"
                 label="Allowed origins"

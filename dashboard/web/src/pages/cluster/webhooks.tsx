@@ -2,6 +2,7 @@ import { Webhook as WebhookIcon } from 'lucide-preact';
 import { api } from '../../api/client';
 import { admin } from '../../api/control';
 import { live, useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { session } from '../../api/session';
 import { href, navigate, useParams } from '../../lib/router';
 import { Confirm, ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
@@ -145,7 +146,7 @@ function Editor({ owner, hook }: { owner: Owner; hook?: Webhook }) {
       thresholds,
     };
     if (!hook) return reveal(await api.post(owner.url, body));
-    await api.patch(`${owner.url}/${hook.id}`, body, hook);
+    await patchShown(`${owner.url}/${hook.id}`, hook, body);
     return 'Webhook saved';
   }
   return (

@@ -2,6 +2,7 @@ import { api } from '../../api/client';
 import { admin, type Broker, type Cell, type List } from '../../api/control';
 import { pausesOf, switches, useCellMaintenance, type Maintenance } from '../../api/maintenance';
 import { live, mapQuery, slow, useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { count, plural, sentence, sum } from '../../lib/format';
 import { useParams } from '../../lib/router';
 import { ConfirmButton, editOrCreate, FormButton } from '../../ui/dialog';
@@ -96,7 +97,7 @@ function EditCell({ cell }: { cell?: Cell }) {
       capacity_msgs_per_sec: values.number('capacity_msgs_per_sec'),
       capacity_bytes: values.number('capacity_bytes') ?? 0,
     };
-    await (cell ? api.patch(admin`/cells/${cell.slug}`, body, cell) : api.post(admin`/cells`, body));
+    await (cell ? patchShown(admin`/cells/${cell.slug}`, cell, body) : api.post(admin`/cells`, body));
     return 'Cell saved';
   }
   return (

@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks';
-import { api } from '../../api/client';
 import { admin, type Cluster } from '../../api/control';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { Confirm, Opens } from '../../ui/dialog';
 import { Loaded, Notice } from '../../ui/feedback';
 import { PlanPreview } from './plan-preview';
@@ -29,7 +29,7 @@ function ChangePlan({ slug }: { slug: string }) {
       harmless
       wide
       disabled={!changed || previewed !== patch}
-      onSubmit={() => api.patch(url, patch, query.data).then(() => 'Plan changed')}
+      onSubmit={() => patchShown(url, query.data ?? {}, patch, 'overrides', 'modes').then(() => 'Plan changed')}
     >
       <Loaded query={query}>
         {(cluster) => (

@@ -4,6 +4,7 @@ import { admin, type Cluster } from '../../api/control';
 import { adminRoutes } from '../../api/demand';
 import { useCellMaintenance } from '../../api/maintenance';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams, withQuery, type Params } from '../../lib/router';
 import { FormButton, FormDialog, Opens } from '../../ui/dialog';
@@ -131,8 +132,8 @@ export function ClusterDetail() {
   const cluster = query.data;
   const routes = useMemo(() => adminRoutes(id), [id]);
   const maintenance = useCellMaintenance(cluster?.cell);
-  const saveSpread = (values: Values) =>
-    api.patch(url, { spread: values.number('spread') }, cluster).then(() => 'Spread changed');
+  const saveSpread = (opened: Cluster) => (values: Values) =>
+    patchShown(url, opened, { spread: values.number('spread') }).then(() => 'Spread changed');
   return (
     <Page
       title={id}
@@ -143,7 +144,7 @@ export function ClusterDetail() {
         cluster.status !== 'deleting' && (
           <>
             <ChangePlanButton cluster={id} />
-            <FormButton label="Change spread" onSubmit={saveSpread}>
+            <FormButton label="Change spread" onSubmit={saveSpread(cluster)}>
               <AmountInput
                 name="spread"
                 label="Spread"

@@ -5,6 +5,7 @@ import type { Suggestion } from '../../api/demand';
 import { etagOf } from '../../api/http';
 import { allLimits, limitField, limitOf, showLimit, type Level } from '../../api/limits';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { route } from '../../lib/router';
 import { Confirm, openDialog } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
@@ -20,7 +21,7 @@ const settingsOf = ({ overrides, modes, unbounded_retention, monthly_basis }: Cl
   monthly_basis,
 });
 
-/** Opens the preview of new overrides. Saving them is refused if the cluster has changed since it was loaded. */
+/** Opens the preview of new overrides. */
 function review(cluster: Cluster, next: Settings) {
   const url = admin`/clusters/${cluster.slug}`;
   const { limits: overrides, ...policies } = next;
@@ -34,7 +35,7 @@ function review(cluster: Cluster, next: Settings) {
       harmless
       submit="Save overrides"
       wide
-      onSubmit={() => api.patch(url, patch, cluster).then(() => 'Overrides saved')}
+      onSubmit={() => patchShown(url, cluster, patch, 'plan').then(() => 'Overrides saved')}
     >
       <Changes of={changes} />
       <PlanPreview url={`${url}/preview`} patch={patch} />

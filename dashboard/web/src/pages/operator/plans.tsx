@@ -5,6 +5,7 @@ import { admin, listAll, type Plan } from '../../api/control';
 import { etagOf } from '../../api/http';
 import { planLimits, showLimit } from '../../api/limits';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
 import { Confirm, openDialog } from '../../ui/dialog';
@@ -183,7 +184,7 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
         count={plural(existing.clusters, 'cluster')}
         harmless
         wide
-        onSubmit={() => api.patch(admin`/plans/${code}`, patch, existing).then(() => 'Plan saved')}
+        onSubmit={() => patchShown(admin`/plans/${code}`, existing, patch).then(() => 'Plan saved')}
       >
         <Changes of={differences(describe(existing), describe(draft))} />
         <PlanPreview url={admin`/plans/${code}/preview`} patch={patch} />

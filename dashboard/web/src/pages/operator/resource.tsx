@@ -3,11 +3,12 @@ import type { RenderableProps } from 'preact';
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { admin } from '../../api/control';
+import { fields, saveShown } from '../../api/save';
 import { plural, sentence } from '../../lib/format';
 import { href, navigate } from '../../lib/router';
 import { Confirm, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
-import { Input, Select } from '../../ui/form';
+import { Input, Select, type Values } from '../../ui/form';
 import { Time } from '../../ui/values';
 import { deletionPreview, UndoDeletion } from '../organization/deletion';
 import { useRightsPreview } from '../organization/rights';
@@ -71,15 +72,18 @@ export function StatusDialog({ of, ...resource }: Resource & { of: { status: str
   const { kind, id } = resource;
   const [status, setStatus] = useState(of.status);
   const names = Object.keys(statuses).filter((name) => kind === 'tenant' || name !== 'grace');
+  async function save(values: Values) {
+    const url = admin`/${kind}s/${id}`;
+    await saveShown({
+      url,
+      opened: of,
+      shown: fields('status', 'status_reason'),
+      write: (version) => api.put(`${url}/status`, { status, reason: values.text('reason') }, version),
+    });
+    return 'Status changed';
+  }
   return (
-    <Confirm
-      title="Change status"
-      {...identify(resource)}
-      harmless={status === 'active'}
-      onSubmit={(values) =>
-        api.put(admin`/${kind}s/${id}/status`, { status, reason: values.text('reason') }).then(() => 'Status changed')
-      }
-    >
+    <Confirm title="Change status" {...identify(resource)} harmless={status === 'active'} onSubmit={save}>
       <Select
         name="status"
         label="Status"

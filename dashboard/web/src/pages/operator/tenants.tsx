@@ -1,9 +1,9 @@
 import { Building2 } from 'lucide-preact';
-import { useRef } from 'preact/hooks';
 import { api } from '../../api/client';
 import { admin, listAll, type Cluster, type Tenant } from '../../api/control';
-import { invalid, toApiError } from '../../api/http';
+import { ApiError, toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
@@ -47,25 +47,26 @@ export function Tenants() {
   );
 }
 
+/** The request creates a cluster, so its fields have other names than those of the form. */
+function inFormFields(error: ApiError) {
+  const names: Record<string, string> = { tenant: 'slug', slug: 'cluster', 'new_tenant.name': 'name' };
+  const { field: sent = '', message, status } = error;
+  const field = names[sent];
+  return field ? new ApiError({ field, error: message.replace(sent, field) }, status) : error;
+}
+
 function NewTenant() {
-  const created = useRef<string>(); // lets the user retry when only the cluster failed
   async function create(values: Values) {
     const slug = values.text('slug');
-    if (created.current !== slug)
-      await api.post(admin`/tenants`, {
-        slug,
-        name: values.optional('name'),
-        first_admin_owns: values.has('first_admin_owns'),
-      });
-    created.current = slug;
     const cluster = await api
       .post<Cluster>(admin`/clusters`, {
         tenant: slug,
+        new_tenant: { name: values.optional('name'), first_admin_owns: values.has('first_admin_owns') },
         slug: values.optional('cluster') ?? slug,
         plan: values.text('plan'),
       })
       .catch((error: unknown) => {
-        throw invalid('cluster', `The tenant was created, but its cluster was not: ${toApiError(error).message}`);
+        throw inFormFields(toApiError(error));
       });
     navigate(resourceHref({ kind: 'tenant', id: slug }));
     return confirmPlacement(cluster, 'Tenant created. Next, invite its admin.');
@@ -109,8 +110,8 @@ export function TenantDetail() {
   const url = admin`/tenants/${id}`;
   const query = useQuery<Tenant>(url);
   const tenant = query.data;
-  async function save(values: Values) {
-    await api.patch(url, { ...Object.fromEntries(values), max_clusters: values.number('max_clusters') ?? 0 }, tenant);
+  async function save(opened: Tenant, values: Values) {
+    await patchShown(url, opened, { ...Object.fromEntries(values), max_clusters: values.number('max_clusters') ?? 0 });
     return 'Tenant saved';
   }
   return (
@@ -122,7 +123,7 @@ export function TenantDetail() {
         tenant &&
         tenant.status !== 'deleting' && (
           <>
-            <FormButton label="Edit" title="Edit tenant" onSubmit={save}>
+            <FormButton label="Edit" title="Edit tenant" onSubmit={(values) => save(tenant, values)}>
               <Input name="name" label="Name" required initial={tenant.name} />
               <TimeZoneSelect current={tenant.time_zone} />
               <Input

@@ -2,6 +2,7 @@ import type { User } from '../../api/accounts';
 import { api } from '../../api/client';
 import { admin } from '../../api/control';
 import { useQuery } from '../../api/query';
+import { patchShown } from '../../api/save';
 import { href, useParams } from '../../lib/router';
 import { ConfirmButton, editOrCreate, FormButton } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
@@ -55,7 +56,7 @@ function EditUser({ user }: { user?: User }) {
       is_operator: values.has('is_operator'),
     };
     const { email, link } = await (user
-      ? api.patch<User>(admin`/users/${user.id}`, body, user)
+      ? patchShown(admin`/users/${user.id}`, user, body)
       : api.post<User>(admin`/users`, body));
     return link ? linkResult(email, link) : 'User saved';
   }

@@ -1,5 +1,6 @@
 import { api } from '../../api/client';
 import { useQuery } from '../../api/query';
+import { fields, saveShown } from '../../api/save';
 import { plural } from '../../lib/format';
 import { ConfirmButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
@@ -15,9 +16,12 @@ export function BillingButton(props: PersonProps) {
   const { email, billing } = props.person;
   const url = `${props.tenant.url}/billing-role`;
   async function toggle() {
-    const role = await api.get<Role>(url);
-    const others = role.members.filter((member) => member !== email);
-    await api.put(url, { enabled: true, members: billing ? others : [...others, email] }, role);
+    const members = (all: string[] = []) => [...all.filter((member) => member !== email), ...(billing ? [] : [email])];
+    await saveShown({
+      url,
+      opened: await api.get<Role>(url),
+      write: (version, role) => api.put(url, { enabled: true, members: members(role?.members) }, version),
+    });
   }
   return (
     <ConfirmButton
@@ -38,6 +42,13 @@ export function BillingRule({ tenant }: { tenant: TenantApi }) {
   const url = `${tenant.url}/billing-role`;
   function show(role: Role) {
     const next = role.enabled ? role.admins : role.members;
+    const toggle = () =>
+      saveShown({
+        url,
+        opened: role,
+        shown: fields('enabled', 'members', 'admins'),
+        write: (version) => api.put(url, { enabled: !role.enabled }, version),
+      });
     return (
       <div class="pager row">
         <small>
@@ -51,7 +62,7 @@ export function BillingRule({ tenant }: { tenant: TenantApi }) {
           target={{ Organization: tenant.slug }}
           count={plural(new Set([...role.members, ...next]).size, 'member')}
           frame={tenant.frame}
-          run={() => api.put(url, { enabled: !role.enabled }, role)}
+          run={toggle}
           done="Billing access changed"
         >
           {next.length ? `The owners and ${next.join(', ')}` : 'Only the owners'} will have access,{' '}

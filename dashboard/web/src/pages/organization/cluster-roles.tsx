@@ -1,5 +1,6 @@
 import type { Invite } from '../../api/accounts';
 import { api } from '../../api/client';
+import { fields, saveShown } from '../../api/save';
 import { session } from '../../api/session';
 import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Choices, Select, type Values } from '../../ui/form';
@@ -45,8 +46,17 @@ export function ClusterActions({
 }: PersonProps & { cluster: PersonCluster }) {
   const { email, user_id = '', owner } = props.person;
   const url = props.tenant.clusterUrl(slug);
-  const grant = (values: Values) =>
-    api.post(`${url}/members`, { email, roles: values.checked('roles') }, slug).then(() => 'Roles saved');
+  async function grant(values: Values) {
+    const member = `${url}/members/${user_id}`;
+    await saveShown({
+      url: member,
+      read: () => api.get(member, undefined, slug),
+      opened: { roles: held },
+      shown: fields('roles'),
+      write: (version) => api.patch(member, { roles: values.checked('roles') }, version, slug),
+    });
+    return 'Roles saved';
+  }
   return (
     <>
       {invite && (

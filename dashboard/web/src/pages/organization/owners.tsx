@@ -9,14 +9,13 @@ export function OwnershipButton(props: PersonProps) {
   const { url } = props.tenant;
   const { email, owner } = props.person;
   const { me } = session.get();
-  const end = (user = '') => api.delete(url + path`/owners/${user}`);
+  const end = () => api.delete(url + path`/owners/${email}`);
   async function add(values: Values) {
-    await api.post(`${url}/owners`, { email });
-    if (values.has('hand_over')) await end(me?.user_id);
+    await api.post(`${url}/owners`, { email, hand_over: values.has('hand_over') || undefined });
     return `${email} is now an owner`;
   }
   return owner ? (
-    <ConfirmButton label="End ownership" {...aboutPerson(props)} run={() => end(email)} done="Ownership ended">
+    <ConfirmButton label="End ownership" {...aboutPerson(props)} run={end} done="Ownership ended">
       They stay an admin of every cluster. If you use a billing role, they keep billing only with that role.
     </ConfirmButton>
   ) : (

@@ -22,10 +22,12 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
   const { data, error } = useQuery<Person>(personUrl);
   const clusters = data?.clusters.filter((c) => !cluster || c.slug === cluster) ?? [];
   const keys = keysOf(clusters);
+  const webhooks = clusters.flatMap(({ slug, webhooks = [] }) => webhooks.map((hook) => ({ ...hook, slug })));
   async function remove(values: Values) {
     const revoke_keys = values.optional('revoke_keys');
     const url = cluster ? tenant.clusterUrl(cluster) + path`/members/${person.email}` : personUrl;
-    const removed = await api.delete<Partial<Person> & { keys?: ApiKey[] }>(withQuery(url, { revoke_keys }), cluster);
+    const choices = { revoke_keys, disable_webhooks: values.optional('disable_webhooks') };
+    const removed = await api.delete<Partial<Person> & { keys?: ApiKey[] }>(withQuery(url, choices), cluster);
     const count = (removed.keys ?? keysOf(removed.clusters ?? [])).length;
     if (person.user_id === session.get().me?.user_id) navigate(href('', { cluster: undefined }));
     else if (cluster && count && !revoke_keys) navigate(href('keys', { cluster, creator: person.email }));
@@ -38,7 +40,7 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
       {...aboutPerson(props, cluster)}
       count={{ data: data && affects.filter(Boolean).join(': '), error }}
       typed={cluster && person.email}
-      wide={person.clusters.some((c) => c.key_count)}
+      wide={person.clusters.some((c) => c.key_count) || webhooks.length > 0}
       onSubmit={remove}
     >
       <p>
@@ -68,6 +70,26 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
             value="true"
             label={`Revoke ${plural(keys.length, 'key')} now`}
             hint="Applications that use them lose access. Otherwise the keys keep working, and you can rotate them next."
+          />
+        </>
+      )}
+      {webhooks.length > 0 && (
+        <>
+          <p>They created or changed these webhooks, and may control their receivers.</p>
+          <Table<(typeof webhooks)[number]>
+            label="Webhooks of this person"
+            rows={webhooks}
+            rowId={(w) => w.id}
+            columns={[
+              { title: 'URL', kind: 'wrap', cell: (w) => w.url },
+              { title: 'Cluster', cell: (w) => w.slug },
+            ]}
+          />
+          <Checkbox
+            name="disable_webhooks"
+            value="true"
+            label={`Disable ${plural(webhooks.length, 'webhook')} now`}
+            hint="Otherwise they keep receiving the cluster's events."
           />
         </>
       )}

@@ -2,6 +2,7 @@ import { api } from '../../api/client';
 import type { List } from '../../api/control';
 import { invalid } from '../../api/http';
 import { mapQuery, useQuery } from '../../api/query';
+import { fields, saveShown } from '../../api/save';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { here, href, withQuery } from '../../lib/router';
@@ -113,7 +114,13 @@ function EditProvider({ tenant, sso }: Props) {
       required_claims: readClaims(values.text('required_claims')),
       join: cluster && { cluster, role: values.text('role') },
     };
-    await api.put(`${tenant.url}/sso`, settings, sso);
+    const url = `${tenant.url}/sso`;
+    await saveShown({
+      url,
+      opened: sso,
+      shown: fields(...Object.keys(settings)),
+      write: (version) => api.put(url, settings, version),
+    });
     return 'Single sign-on saved';
   }
   const unlinks = sso.issuer && 'Changing it unlinks every member.';

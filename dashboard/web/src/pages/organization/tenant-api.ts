@@ -23,6 +23,8 @@ export interface PersonCluster {
   invite?: Invite;
   key_count: number;
   keys?: ApiKey[];
+  /** The enabled webhooks that they created or changed. */
+  webhooks?: { id: string; url: string }[];
 }
 
 /** The routes of a tenant and its clusters, and the dialog for sensitive changes. */

@@ -92,7 +92,7 @@ function ReplayAll({ filter }: { filter: JobFilter }) {
   }
   async function start(values: Values) {
     const options = {
-      destination: readDestination(values),
+      destination: await readDestination(values),
       rate: values.number('rate'),
       limit: values.number('limit'),
     };

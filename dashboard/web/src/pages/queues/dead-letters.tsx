@@ -1,5 +1,6 @@
 // Actions on dead letters that the user has picked from the list or on a job's page.
 import { api } from '../../api/client';
+import { getQueue } from '../../api/configure';
 import { invalid, path, toApiError } from '../../api/http';
 import type { Job } from '../../api/queues';
 import { count, plural } from '../../lib/format';
@@ -15,11 +16,19 @@ export const DestinationFields = () => (
   </div>
 );
 
-export function readDestination(values: Values) {
+/** The API would create a queue that does not exist, where no consumer would find the replayed jobs. */
+export async function readDestination(values: Values) {
   const [queue, partition] = [values.text('toQueue'), values.text('toPartition')];
   if (!queue !== !partition)
     throw invalid(queue ? 'toPartition' : 'toQueue', 'A destination needs both a queue and a partition.');
-  return queue ? { queue, partition } : undefined;
+  if (!queue) return undefined;
+  try {
+    await getQueue(queue);
+  } catch (error) {
+    if (toApiError(error).status !== 404) throw error;
+    throw invalid('toQueue', 'No queue has this name. Correct it, or create the queue first.');
+  }
+  return { queue, partition };
 }
 
 /**
@@ -43,7 +52,7 @@ const describe = (jobs: Job[]) => ({ target: nameJobs(jobs), count: plural(jobs.
 
 export function ReplayButton({ label = 'Replay', jobs }: { label?: string; jobs: Job[] }) {
   async function replay(values: Values) {
-    const destination = readDestination(values);
+    const destination = await readDestination(values);
     const results: string[] = [];
     await forEachLetter(jobs, async (id) =>
       results.push((await api.post<{ result: string }>(path`/api/v1/dlq/${id}/replay`, destination)).result),

@@ -91,7 +91,7 @@ export function Queue() {
             {tab === 'jobs' ? (
               <QueueJobs of={detail} />
             ) : tab === 'options' ? (
-              <Options queue={queue} options={detail.options} />
+              <Options detail={detail} />
             ) : (
               <>
                 <Totals of={detail} />

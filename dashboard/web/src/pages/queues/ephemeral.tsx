@@ -1,7 +1,8 @@
 import { api } from '../../api/client';
-import { invalid, path } from '../../api/http';
+import { path } from '../../api/http';
 import { mapQuery, useSizedQuery } from '../../api/query';
 import { groupLabel } from '../../api/queues';
+import { fields, saveShown } from '../../api/save';
 import { can } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
@@ -12,6 +13,8 @@ import { AmountInput, Input, Select, type Values } from '../../ui/form';
 import { Card, CardPage, Page, Stat } from '../../ui/layout';
 import { actions, linked, numeric, SearchTable } from '../../ui/table';
 import { Badge } from '../../ui/values';
+
+const listURL = '/api/v1/ephemeral/queues';
 
 const numericOptions = [
   ['maxLength', 'Maximum messages', 'count'],
@@ -39,12 +42,12 @@ interface Depth {
 }
 
 export function EphemeralQueues() {
-  const query = useSizedQuery<{ queues: Queue[] }>('/api/v1/ephemeral/queues', (r) => r.queues.length);
+  const query = useSizedQuery<{ queues: Queue[] }>(listURL, (r) => r.queues.length);
   return (
     <CardPage
       title="Ephemeral queues"
       about="Held in a broker's memory. Their messages are lost when it stops."
-      actions={<Configure others={query.data?.queues} />}
+      actions={<Configure />}
     >
       <SearchTable<Queue>
         label="Ephemeral queues"
@@ -72,16 +75,18 @@ export function EphemeralQueues() {
   );
 }
 
-function Configure({ existing, others = [] }: { existing?: Queue; others?: Queue[] }) {
+function Configure({ existing }: { existing?: Queue }) {
   async function save(values: Values) {
     const queue = existing?.queue ?? values.text('queue');
-    if (others.some((q) => q.queue === queue && q.tier === 'declared')) {
-      throw invalid('queue', 'This queue is already declared. Select Configure in its row.');
-    }
     const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name)]));
-    await api.post('/api/v1/ephemeral/configure', {
-      queue,
-      options: { ...existing?.options, ...numbers, policy: values.text('policy') },
+    const options = { ...numbers, policy: values.text('policy') };
+    await saveShown<Queue, unknown>({
+      url: listURL + path`/${queue}`,
+      read: async () => (await api.get<{ queues: Queue[] }>(listURL)).queues.find((q) => q.queue === queue),
+      opened: existing,
+      shown: (q) => fields(...Object.keys(options))(q.options),
+      nameField: 'queue',
+      write: (expect) => api.post('/api/v1/ephemeral/configure', { queue, options, expect }),
     });
     return 'Options saved';
   }

@@ -1,5 +1,5 @@
 import { Database } from 'lucide-preact';
-import { fetchEntry, fetchKeys, run, type Entry, type Namespace } from '../../api/kv';
+import { fetchEntry, fetchKeys, writeKey, type Entry, type Namespace } from '../../api/kv';
 import { useQuery } from '../../api/query';
 import { can } from '../../api/session';
 import { bytes } from '../../lib/format';
@@ -106,10 +106,8 @@ function readExpiry(values: Values) {
 function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
   async function save(values: Values) {
     values.json('value');
-    const target = entry
-      ? { ns, key: entry.key, expect: entry.version }
-      : { ns: values.text('ns'), key: values.text('key'), expect: 0 };
-    await run({ op: 'put', ...target, ...readExpiry(values) }, values.text('value'));
+    const namespace = values.optional('ns') ?? ns ?? '';
+    await writeKey(namespace, entry?.key ?? values.text('key'), entry, values.text('value'), readExpiry(values));
     return 'Key saved';
   }
   const button = editOrCreate(entry ? showName(entry.key) : 'key', entry);
@@ -136,14 +134,14 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
   );
 }
 
-const DeleteKey = ({ ns, entry: { key, version } }: { ns: string; entry: Entry }) => (
+const DeleteKey = ({ ns, entry }: { ns: string; entry: Entry }) => (
   <ConfirmButton
     label="Delete"
     title="Delete key"
-    target={{ Namespace: ns, Key: key }}
+    target={{ Namespace: ns, Key: entry.key }}
     count="1 key"
-    typed={key}
-    run={() => run({ op: 'delete', ns, key, expect: version })}
+    typed={entry.key}
+    run={() => writeKey(ns, entry.key, entry)}
     done="Key deleted"
   >
     Deleting a marker lets its step run again. Deleting a lock releases it.

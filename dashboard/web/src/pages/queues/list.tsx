@@ -1,5 +1,5 @@
 import { api } from '../../api/client';
-import { invalid } from '../../api/http';
+import { configureQueue } from '../../api/configure';
 import { mapQuery, slow, useQuery, useSizedQuery } from '../../api/query';
 import type { QueueSummary } from '../../api/queues';
 import { can } from '../../api/session';
@@ -66,7 +66,7 @@ export function Queues() {
           </a>
           {can('admin') && query.data && (
             <Opens label="New queue" kind="create">
-              <NewQueue existing={query.data.queues} />
+              <NewQueue />
             </Opens>
           )}
         </>
@@ -108,18 +108,17 @@ export function Queues() {
   );
 }
 
-function NewQueue({ existing }: { existing: QueueSummary[] }) {
+function NewQueue() {
   const seconds = useProposedRetention();
   async function create(values: Values) {
     const queue = values.text('queue');
-    if (existing.some((q) => q.name === queue)) throw invalid('queue', 'A queue with this name already exists.');
     const retentionEnabled = values.has('retention');
     const options = {
       unordered: values.has('unordered'),
       retentionEnabled,
       completedRetentionSeconds: retentionEnabled ? seconds : 0,
     };
-    await api.post('/api/v1/configure', { queue, mode: 'merge', options });
+    await configureQueue(queue, options);
     navigate(href('queues/detail', { queue }));
     return 'Queue created';
   }

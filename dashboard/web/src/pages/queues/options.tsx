@@ -1,5 +1,5 @@
-import { api } from '../../api/client';
-import type { QueueOptions } from '../../api/queues';
+import { configureQueue } from '../../api/configure';
+import type { QueueDetail, QueueOptions } from '../../api/queues';
 import { can } from '../../api/session';
 import { amounts, type AmountKind } from '../../lib/amounts';
 import { plural } from '../../lib/format';
@@ -94,7 +94,8 @@ function read(values: Values, name: string, current: Value): Value {
 
 const byName = (changes: { name: string; value: Value }[]) => Object.fromEntries(changes.map((c) => [c.name, c.value]));
 
-export function Options({ queue, options: stored }: { queue: string; options: QueueOptions }) {
+export function Options({ detail }: { detail: QueueDetail }) {
+  const { name: queue, options: stored } = detail;
   // The server keeps dead letters if either of two options is on, so one checkbox reads and writes both.
   const options: QueueOptions = { ...stored, deadLetterQueue: !!stored.deadLetterQueue || !!stored.dlqAfterMaxRetries };
   if (!stored.retentionEnabled) Object.assign(options, { retentionSeconds: 0, completedRetentionSeconds: 0 });
@@ -106,12 +107,7 @@ export function Options({ queue, options: stored }: { queue: string; options: Qu
     if (!changes.length) throw new Error('Nothing has changed.');
     async function save() {
       const changed = await withRetentionSwitch(queue, byName(changes));
-      // Merging only the changes preserves what others have changed meanwhile.
-      const saved = await api.post<{ options: QueueOptions; warnings?: string[] }>('/api/v1/configure', {
-        queue,
-        mode: 'merge',
-        options: { ...changed, dlqAfterMaxRetries: changed.deadLetterQueue },
-      });
+      const saved = await configureQueue(queue, { ...changed, dlqAfterMaxRetries: changed.deadLetterQueue }, detail);
       const adjusted = changes.filter((c) => saved.options[c.name] !== c.value);
       return [
         'Options saved',

@@ -1,7 +1,9 @@
 import { CalendarClock } from 'lucide-preact';
+import { useRef } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { live, useQuery } from '../../api/query';
+import { fields, saveShown } from '../../api/save';
 import type { Schedule } from '../../api/schedules';
 import { can, standalone } from '../../api/session';
 import { sentence } from '../../lib/format';
@@ -102,7 +104,10 @@ function Actions({ of: { name, queue, paused } }: { of: Schedule }) {
 
 function Details({ name }: { name: string }) {
   const query = useQuery<Schedule>(urlOf(name));
-  if (query.data && can('admin')) return <Editor of={query.data} />;
+  // A failed save reloads the page's data, but the editor's fields keep what was loaded first.
+  const opened = useRef<Schedule>();
+  opened.current ??= query.data;
+  if (opened.current && can('admin')) return <Editor of={opened.current} />;
   return (
     <Dialog title="Schedule" wide>
       <Loaded query={query}>
@@ -130,18 +135,25 @@ const NextTimes = ({ of }: { of: Schedule }) => (
 
 function Editor({ of }: { of?: Schedule }) {
   async function save(values: Values) {
-    const body = withPayload(values, {
+    const url = urlOf(of?.name ?? values.text('name'));
+    const config = {
       queue: values.text('queue'),
       partition: values.optional('partition'),
       cron: values.text('cron'),
       timezone: values.optional('timezone'),
+    };
+    await saveShown({
+      url,
+      opened: of,
+      shown: fields(...Object.keys(config), 'data'),
+      nameField: 'name',
+      write: (expect) => api.put(url, withPayload(values, { ...config, expect })),
     });
-    await api.put(urlOf(of?.name ?? values.text('name')), body);
     return 'Schedule saved';
   }
   return (
     <FormDialog title={of ? `Edit ${showName(of.name)}` : 'New schedule'} submit="Save" onSubmit={save}>
-      {!of && <Input name="name" label="Name" required hint="Replaces a schedule with this name." />}
+      {!of && <Input name="name" label="Name" required />}
       <div class="fields">
         <Input name="queue" label="Queue" required initial={of?.queue} />
         <Input name="partition" label="Partition" placeholder="Default" initial={of?.partition} />

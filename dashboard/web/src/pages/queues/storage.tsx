@@ -1,5 +1,6 @@
 // What holds a queue's storage, and the offer to delete its completed messages.
 import { api } from '../../api/client';
+import { configureQueue, getQueue } from '../../api/configure';
 import type { EffectiveLimits } from '../../api/control';
 import { path } from '../../api/http';
 import { mapQuery, slow, useQuery } from '../../api/query';
@@ -47,10 +48,11 @@ function SetRetention({ queue }: { queue: string }) {
   const proposed = useProposedRetention();
   async function review(values: Values) {
     const page = route.get();
+    const opened = await getQueue(queue);
     const options = await withRetentionSwitch(queue, { completedRetentionSeconds: values.number('seconds') });
     const preview = await previewRetention(queue, options);
     if (route.get() !== page) return 'Retention was not changed';
-    const save = () => api.post('/api/v1/configure', { queue, mode: 'merge', options }).then(() => 'Retention saved');
+    const save = () => configureQueue(queue, options, opened).then(() => 'Retention saved');
     return (
       <Confirm title="Save retention" target={{ Queue: queue }} count={preview.count} onSubmit={save}>
         {preview.warning}

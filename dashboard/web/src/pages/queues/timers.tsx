@@ -1,13 +1,14 @@
 import { AlarmClock } from 'lucide-preact';
-import { useEffect } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { live, mapQuery, slow, useQuery } from '../../api/query';
 import type { Payload } from '../../api/queues';
+import { saveShown } from '../../api/save';
 import { count, plural } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, setParams, useParams, withQuery } from '../../lib/router';
-import { ConfirmButton, Dialog, FormButton, Opens } from '../../ui/dialog';
+import { ConfirmButton, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts } from '../../ui/layout';
@@ -31,7 +32,7 @@ interface Timer {
 const toBase64 = (text: string) =>
   btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
 const fromBase64 = (text: string) => new TextDecoder().decode(Uint8Array.from(atob(text), (c) => c.charCodeAt(0)));
-const urlOf = (timer: Timer) => path`/api/v1/timers/${timer.queue}/${timer.timerKey}`;
+const urlOf = (timer: Pick<Timer, 'queue' | 'timerKey'>) => path`/api/v1/timers/${timer.queue}/${timer.timerKey}`;
 
 interface TimerQueue {
   queue: string;
@@ -166,7 +167,8 @@ function Inspect({ timer }: { timer: Timer }) {
   );
 }
 
-async function schedule(values: Values) {
+/** `opened` is when the form was opened. It is part of the transaction ID, by which the server recognizes a repeat. */
+async function schedule(values: Values, opened: number) {
   values.json('payload'); // only validates: the text is sent as typed
   const operation = {
     op: 'schedule',
@@ -174,24 +176,39 @@ async function schedule(values: Values) {
     timerKey: values.text('timerKey'),
     partition: values.optional('partition'),
     delayMs: 1000 * (values.number('delay') ?? 0),
-    txn: `${values.text('timerKey')}@${Date.now()}`,
+    txn: `${values.text('timerKey')}@${opened}`,
     payload: toBase64(values.text('payload')),
     headers: readHeaders(values),
   };
-  const { results } = await api.post<{ results: [{ status: string }] }>('/api/v1/timers', { operations: [operation] });
+  const url = urlOf(operation);
+  await saveShown({
+    url,
+    read: () => api.get<{ found: boolean }>(url).then((timer) => (timer.found ? timer : undefined)),
+    nameField: 'timerKey',
+    write: (expect) => api.post('/api/v1/timers', { operations: [{ ...operation, expect }] }),
+  });
   setParams({ queue: operation.queue });
-  return `Timer ${results[0].status}`;
+  return 'Timer scheduled';
 }
 
 const Schedule = ({ queue }: { queue?: string }) => (
-  <FormButton label="New timer" kind="create" needs="producer" submit="Schedule" onSubmit={schedule}>
-    <div class="fields">
-      <Input name="queue" label="Queue" required initial={queue} />
-      <Input name="partition" label="Partition" placeholder="Default" />
-      <Input name="timerKey" label="Key" required hint="Replaces a pending timer with this key." />
-      <AmountInput name="delay" label="Delay" kind="seconds" required initial={60} />
-    </div>
-    <TextArea name="payload" label="Payload" required initial="{}" />
-    <HeadersField />
-  </FormButton>
+  <Opens label="New timer" kind="create" needs="producer">
+    <NewTimer queue={queue} />
+  </Opens>
 );
+
+function NewTimer({ queue }: { queue?: string }) {
+  const [opened] = useState(Date.now);
+  return (
+    <FormDialog title="New timer" submit="Schedule" onSubmit={(values) => schedule(values, opened)}>
+      <div class="fields">
+        <Input name="queue" label="Queue" required initial={queue} />
+        <Input name="partition" label="Partition" placeholder="Default" />
+        <Input name="timerKey" label="Key" required />
+        <AmountInput name="delay" label="Delay" kind="seconds" required initial={60} />
+      </div>
+      <TextArea name="payload" label="Payload" required initial="{}" />
+      <HeadersField />
+    </FormDialog>
+  );
+}
