@@ -39,9 +39,14 @@ func (w *world) watching() group {
 	}
 }
 
-// measureWatching compares three windows: before anybody gets email, while every cluster is read for the first time, and afterwards.
+// measureWatching compares three windows: without checks, while every cluster is read for the first time, and afterwards.
 // The last has no second reading yet, so the total adds their cost from the second window.
 func (w *world) measureWatching(ctx context.Context, d time.Duration) (s sample, err error) {
+	// A gateway checks nothing while somebody else holds the lease.
+	const takeLease = "UPDATE queengate.leases SET holder = 'bench', until = 'infinity' WHERE task = 'finding_checks'"
+	if _, err := w.db.Exec(ctx, takeLease); err != nil {
+		return s, err
+	}
 	if err := settle(ctx, watchSettle); err != nil {
 		return s, err
 	}
@@ -51,7 +56,8 @@ func (w *world) measureWatching(ctx context.Context, d time.Duration) (s sample,
 	}
 	if _, err := w.db.Exec(ctx, `SET LOCAL statement_timeout = 0;
 		SELECT queengate.create_user(tenant_id, slug || '@example.com') FROM queengate.clusters WHERE slug LIKE 'soak-%';
-		SELECT queengate.grant_cluster_role(id, slug || '@example.com', 'admin') FROM queengate.clusters WHERE slug LIKE 'soak-%'`); err != nil {
+		SELECT queengate.grant_cluster_role(id, slug || '@example.com', 'admin') FROM queengate.clusters WHERE slug LIKE 'soak-%';
+		UPDATE queengate.leases SET until = now() WHERE task = 'finding_checks'`); err != nil {
 		return s, err
 	}
 	first, err := w.costPerSecond(ctx, firstReadings)
