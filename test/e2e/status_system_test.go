@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -86,6 +87,15 @@ func TestOperatorSeesFindingsAndBacklogsOfAllClusters(t *testing.T) {
 		`queengate_queue_dead_letters{cluster="` + dead.slug + `",queue="orders"} 1`,
 	} {
 		reader.awaitText("/metrics", strings.Replace(sample, "CLUSTER", failing.slug, 1)+"\n")
+	}
+
+	second := reader.with(op.secondGateway())
+	second.get("/findings").has(`{"items":[{"cluster":%q},{"cluster":%q}]}`, failing.slug, dead.slug)
+	for _, metric := range []string{"queengate_cluster_month_messages", "queengate_cluster_retained_bytes"} {
+		own := regexp.MustCompile(metric + `\{cluster="` + failing.slug + `"\} \d+\n`).Find(reader.get("/metrics").body)
+		if own == nil || !bytes.Contains(second.get("/metrics").body, own) {
+			t.Errorf("the second gateway does not report %s as the first does: %q", metric, own)
+		}
 	}
 
 	tenant, _ := op.newTenant()
