@@ -105,6 +105,15 @@ test('a webhook is failing until its receiver accepts an event', async ({ ui, te
   receiver.close();
 });
 
+test('a failing webhook of the operator needs attention', async ({ operator: ui, server }) => {
+  const { id } = await server.admin<{ id: string }>('POST', '/webhooks', { url: 'https://localhost:1/secret' });
+  await server.admin('POST', `/webhooks/${id}/test`);
+  await ui.open('admin');
+  await ui.follow('The operator webhook to localhost:1 is failing');
+  await expect(ui.main).toContainText('has failed. The last one ended with');
+  await server.admin('DELETE', `/webhooks/${id}`);
+});
+
 test('storage names the timers and dead letters that hold it, and when pushes resume', async ({
   ui,
   tenant,

@@ -41,6 +41,13 @@ interface Activity {
   points?: { at: string; requests: number; refusals: number }[];
 }
 
+interface Webhook {
+  id: string;
+  url: string;
+  active: boolean;
+  failing_since?: string;
+}
+
 const windows = { '5m': '5 min', '1h': '1 h', '24h': '24 h' };
 const findingsShown = 8;
 const requestSeries = ['Served', 'Refused'];
@@ -76,12 +83,18 @@ const causeOf = ({ cause }: ClusterActivity) =>
 /** The name of the main cause, if it is one of the limits that plans have. */
 const planLimitOf = ({ cause }: ClusterActivity) => limitOf({ name: cause?.limit ?? '' }).name;
 
+/** The rest of a webhook's URL may be a secret. */
+const hostOf = (url: string) => /\/\/(?:[^/?#]*@)?([^/?#]*)/.exec(url)?.[1] ?? '';
+
 function Attention({ cells }: Pick<Activity, 'cells'>) {
   const query = useQuery<List<ClusterFinding>>(
     withQuery(admin`/findings`, { limit: findingsShown }),
     maintenanceInterval,
   );
+  const webhooks = useQuery<List<Webhook>>(admin`/webhooks`, maintenanceInterval).data?.items ?? [];
   const found = [...cellFindings(cells)];
+  for (const { id, url } of webhooks.filter((w) => w.active && w.failing_since))
+    found.push(['bad', `The operator webhook to ${hostOf(url)} is failing`, href('admin/webhooks/detail', { id })]);
   for (const f of query.data?.items ?? []) found.push([toneOf(f), `${f.cluster}: ${textOf(f)}`, linkOf(f)]);
   if (query.data?.next) found.push(['warn', 'There are more findings. Show all', href('admin/findings')]);
   return (
