@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -61,7 +62,8 @@ func (a *app) workCommand() *cobra.Command {
 	f.StringVarP(&w.Partition, "partition", "p", "", "take jobs only from the partition with this `name`")
 	f.Var(parsed(&w.Lease, parseSeconds), "lease", "`duration` for which a killed worker holds its jobs (default 30s)")
 	f.Var(parsed(&w.JobTimeout, parseDuration), "job-timeout", "fail a job after this `duration` (default: no limit)")
-	f.Var(parsed(&w.StopTimeout, parseDuration), "stop-timeout", "`duration` that running jobs get after Ctrl-C or SIGTERM (default 20s)")
+	f.Var(parsed(&w.StopTimeout, parseDuration), "stop-timeout",
+		"`duration` that running jobs get after Ctrl-C or SIGTERM (default 20s; with --post, no limit)")
 	return cmd
 }
 
@@ -107,6 +109,9 @@ func (w *workFlags) check(cmd *cobra.Command, args []string) (err error) {
 		return errors.New("--expect needs --post")
 	case w.post == "":
 		return nil
+	}
+	if !cmd.Flags().Changed("stop-timeout") {
+		w.StopTimeout = math.MaxInt64 // the worker cannot stop an endpoint, so a released job would run beside itself
 	}
 	u, err := url.Parse(w.post)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil {

@@ -37,7 +37,7 @@ type Options struct {
 	Log         *slog.Logger
 }
 
-// exitWait is the time after the stop timeout for ending commands and releasing jobs. With the default stop timeout, the
+// exitWait is the time after the stop timeout for ending commands and releasing jobs. With a command's default, the
 // worker exits before Kubernetes kills it at 30 seconds.
 const exitWait = 2*killAfter + 4*time.Second
 
