@@ -17,6 +17,8 @@ FRAMEWORKS := sdk/conformance/testdata/frameworks
 OTEL := sdk/conformance/testdata/opentelemetry
 OAUTH := sdk/conformance/testdata/oauth
 CELERY_SUITE := sdk/conformance/testdata/celery-suite
+DEBIAN_RELEASE := forky
+ADAPTERS := bin/adapters/$(DEBIAN_RELEASE)
 APPS := test/bench/peerload/apps
 PIP := PYTHON_MODULES=pip scripts/python.sh -m pip --quiet --disable-pip-version-check
 PIP_INSTALL := $(PIP) install --no-deps --no-compile --root-user-action ignore
@@ -155,6 +157,11 @@ bin/django/.packages: $(addprefix sdk/conformance/testdata/django/,install.sh re
 	$< $(@D)
 	@touch $@
 
+$(ADAPTERS)/.packages: cmd/queenctl/testdata/install-frameworks.sh
+	rm -rf $(@D)
+	$< $(DEBIAN_RELEASE) $(@D)
+	@touch $@
+
 # Celery's wheel does not include its tests.
 bin/celery-source/.unpacked: $(CELERY_SUITE)/source.txt
 	@scripts/need.sh python
@@ -261,9 +268,9 @@ test/django: sdk-packages bin/django/.packages ## the backend for Django's tasks
 	@scripts/need.sh postgres curl jq
 	$(GOTEST) django $(ARGS)
 
-test/adapters: ## the manual's Laravel driver and Rails adapter, with Debian's packages of both frameworks
-	@scripts/need.sh postgres openssl php laravel php-fpm nginx rails
-	$(GOTEST) adapters -parallel 3 $(ARGS)
+test/adapters: $(ADAPTERS)/.packages ## the manual's Laravel driver and Rails adapter, with the frameworks of DEBIAN_RELEASE
+	@scripts/need.sh postgres openssl nginx
+	FRAMEWORK_PROGRAMS=$(CURDIR)/$(ADAPTERS)/bin $(GOTEST) adapters -parallel 3 $(ARGS)
 
 test/node: sdk-setup $(FRAMEWORKS)/node_modules/.packages sdk/conformance/testdata/undici/node_modules/.packages ## the TypeScript SDK on the maintained Node releases; needs micromamba
 	@scripts/need.sh postgres

@@ -37,9 +37,6 @@ has() {
 	kafka) command -v kcat >/dev/null && /usr/bin/python3 -c 'import confluent_kafka' 2>/dev/null ;; # librdkafka's clients
 	java) command -v javac >/dev/null && command -v mvn >/dev/null ;; # Kafka's official client
 	php) php -r 'exit(defined("CURLINFO_RETRY_AFTER") ? 0 : 1);' 2>/dev/null ;; # the guide "Any language"; 8.2 or newer, with curl
-	laravel) php -r 'exit(stream_resolve_include_path("Illuminate/autoload.php") && extension_loaded("pdo_sqlite") ? 0 : 1);' 2>/dev/null ;;
-	php-fpm) compgen -G "/usr/sbin/php-fpm*" >/dev/null ;;
-	rails) ruby -e '%w[railties activejob activerecord actionmailer puma sqlite3].each { |name| gem name }' 2>/dev/null ;;
 	rsyslog) compgen -G "/usr/lib/*/rsyslog/omkafka.so" >/dev/null ;;
 	systemd) command -v systemd-analyze >/dev/null ;; # checks the units
 	promtool) command -v promtool >/dev/null ;; # evaluates the alert rules
@@ -68,9 +65,6 @@ packages() {
 	kafka) echo "kcat python3-confluent-kafka" ;;
 	java) echo "default-jdk-headless maven" ;;
 	php) echo "php-cli php-curl" ;;
-	laravel) echo "php-cli php-laravel-framework php-sqlite3" ;;
-	php-fpm) echo "php-fpm" ;;
-	rails) echo "ruby-railties ruby-activejob ruby-activerecord ruby-actionmailer ruby-sqlite3 puma" ;;
 	rsyslog) echo "rsyslog-kafka" ;;
 	promtool) echo "prometheus" ;;
 	nspawn) echo "systemd-container debootstrap apt-utils iproute2" ;;

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit"
@@ -33,7 +34,7 @@ type application struct {
 
 // framework is what differs between Laravel and Rails.
 type framework interface {
-	// command starts one of the application's commands: enqueue NAME [STEPS [DELAY [BYTES]]], backlog or scenarios.
+	// command starts one of the application's commands: enqueue NAME [STEPS [DELAY [BYTES]]], backlog, scenarios and so on.
 	command(args ...string) *process
 	startServer()
 	// stopServer lets the running jobs finish.
@@ -69,6 +70,7 @@ func newApplication(t *testing.T, name string) *application {
 		t.Fatal(err)
 	}
 	a := &application{workTest: &workTest{cli: newCLI(t, "--plan", "free"), dir: t.TempDir()}, port: strconv.Itoa(testkit.FreePort(t))}
+	a.patience = 2 * time.Minute // on a loaded machine, Rails alone can need half a minute to start
 	a.guide = guidePort.ReplaceAllString(string(page), "127.0.0.1:"+a.port)
 	if a.sdk, err = a.app(nil, nil, nil).data(); err != nil {
 		t.Fatal(err)
@@ -86,7 +88,7 @@ func newApplication(t *testing.T, name string) *application {
 		}
 	})
 
-	a.env["PATH"] = a.dir + ":" + os.Getenv("PATH")
+	a.env["PATH"] = a.dir + ":" + a.program("") + ":" + os.Getenv("PATH")
 	a.env["URL"] = a.startProxy()
 	a.env["KEY"] = strings.TrimSpace(a.ok("keys", "create", a.cluster, "application", "--scopes", "produce"))
 	a.eventually("scope", "queues", "list", "--key", a.env["KEY"]) // the gateway knows the key
@@ -94,6 +96,16 @@ func newApplication(t *testing.T, name string) *application {
 		a.shell(strings.Replace(a.block("queues configure"), "default", queue, 1)).awaitExit(0)
 	}
 	return a
+}
+
+// program returns the path of a program that testdata/install-frameworks.sh has unpacked.
+func (a *application) program(name string) string {
+	a.t.Helper()
+	folder := os.Getenv("FRAMEWORK_PROGRAMS")
+	if folder == "" {
+		a.t.Fatal("FRAMEWORK_PROGRAMS is not set; run make test/adapters")
+	}
+	return filepath.Join(folder, name)
 }
 
 // startProxy puts HTTPS and the test's faults in front of the gateway, and returns the address for the application.

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"os/user"
 	"path/filepath"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
@@ -27,7 +29,7 @@ func newLaravel(t *testing.T) *application {
 	a.shell("mkdir -p app/Providers bootstrap/cache storage/framework; touch storage/app.sqlite").awaitExit(0)
 	a.write("app/Providers/QueengateServiceProvider.php", a.block("// app/Providers/QueengateServiceProvider.php"))
 	a.write("ca.ini", "curl.cainfo = "+a.env["SSL_CERT_FILE"])
-	a.env["PHP_INI_SCAN_DIR"] = ":" + a.dir // in addition to the default folder
+	a.env["PHP_INI_SCAN_DIR"] = a.dir
 	a.insertLines("config/queue.php", "//")
 	a.shell(a.block("openssl rand")).awaitExit(0)
 	a.command("tables").awaitExit(0)
@@ -51,15 +53,12 @@ func newLaravel(t *testing.T) *application {
 }
 
 func (l *laravel) command(args ...string) *process {
-	return l.a.start("php", append([]string{"artisan"}, args...)...)
+	return l.a.start(l.a.program("php"), append([]string{"artisan"}, args...)...)
 }
 
 func (l *laravel) startServer() {
-	programs, _ := filepath.Glob("/usr/sbin/php-fpm*")
-	if len(programs) == 0 {
-		l.a.t.Fatal("PHP-FPM is missing; run scripts/need.sh php-fpm")
-	}
-	l.fpm = l.a.start(programs[0], "--nodaemonize", "--allow-to-run-as-root", "--fpm-config", filepath.Join(l.a.dir, "fpm.conf"))
+	config := filepath.Join(l.a.dir, "fpm.conf")
+	l.fpm = l.a.start(l.a.program("php-fpm"), "--nodaemonize", "--allow-to-run-as-root", "--fpm-config", config)
 	l.a.awaitServer()
 }
 
@@ -175,15 +174,55 @@ func TestLaravelRecordsAJobThatFailsInATransaction(t *testing.T) {
 	a.command("sql", "SELECT queue FROM failed_jobs").awaitOutput(`[{"queue":"default"}]`)
 }
 
-func TestLaravelReadsAQueuesSize(t *testing.T) {
+func TestLaravelPostponesARunningJobOfAKilledWorker(t *testing.T) {
 	t.Parallel()
 	a := newLaravel(t)
-	cluster, _ := a.gateway()
-	a.env["JOBS_KEY"] = cluster.Key // it has the scope read
-	a.enqueue("later", "ok", "3600")
-	for _, want := range []string{"1 = 0 + 1 + 0, oldest: none", "2 = 1 + 1 + 0, oldest: some"} {
-		p := a.command("sizes") // also pushes a job
-		p.awaitExit(0)
-		p.awaitOutput(want)
+	a.startServer()
+	a.enqueue("slow", "wait for the test")
+	killed := a.startWorker("default", "--lease", "3s")
+	a.awaitLines(1)
+	killed.signal(syscall.SIGKILL)
+	a.startWorker("default")
+	a.awaitPostponed(2)
+	a.write("proceed", "")
+	a.awaitCounts("default", wire.JobCounts{})
+	a.checkJournal("slow: attempt 1 on default: wait for the test\nslow: finished\n")
+	a.command("sql", "SELECT * FROM failed_jobs").awaitOutput("[]")
+}
+
+// awaitPostponed waits until the queue's one job has been postponed after at least that many deliveries, and has never failed.
+func (a *application) awaitPostponed(deliveries int64) {
+	a.t.Helper()
+	var job client.ListedJob
+	a.await(fmt.Sprint("the job to be postponed after delivery ", deliveries), func() bool {
+		job = a.awaitJobIn("retrying")
+		return job.Attempts >= deliveries && job.RetryAt != nil
+	})
+	if job.Failures > 0 {
+		a.t.Fatalf("the job has failed %d times", job.Failures)
 	}
+}
+
+func TestLaravelKeepsWhatAJobWritesToItsStreams(t *testing.T) {
+	t.Parallel()
+	a := newLaravel(t)
+	a.startServer()
+	a.startWorker("default")
+	a.enqueue("export", "use the streams")
+	a.awaitFile("fpm.log", "progress")
+	a.awaitFile("fpm.log", "result")
+}
+
+func TestLaravelRunsJobsAtOnceWithItsCacheInSQLite(t *testing.T) {
+	t.Parallel()
+	a := newLaravel(t)
+	a.write(".env", a.read(".env")+"CACHE_STORE=database\n")
+	a.command("sql", "PRAGMA journal_mode = DELETE").awaitExit(0) // as in a new application
+	a.command("many", "100").awaitExit(0)
+	a.startServer()
+	worker := a.startWorker("default")
+	a.awaitLines(100)
+	a.awaitCounts("default", wire.JobCounts{})
+	worker.checkOutput("HTTP 500", 0)
+	a.command("sql", "SELECT * FROM cache").awaitOutput("[]")
 }

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"syscall"
@@ -32,11 +33,11 @@ func newRails(t *testing.T) *application {
 }
 
 func (r *rails) command(args ...string) *process {
-	return r.a.start("ruby", append([]string{"commands.rb"}, args...)...)
+	return r.a.start(r.a.program("ruby"), append([]string{"commands.rb"}, args...)...)
 }
 
 func (r *rails) startServer() {
-	r.puma = r.a.start("puma", "--bind", "tcp://127.0.0.1:"+r.a.port, "--threads", "4")
+	r.puma = r.a.start(r.a.program("puma"), "--bind", "tcp://127.0.0.1:"+r.a.port, "--threads", "4")
 	r.a.awaitServer()
 }
 
@@ -105,6 +106,36 @@ func TestRailsRepeatsAJobAfterACrash(t *testing.T) {
 	a.startServer()
 	a.awaitCounts("default", wire.JobCounts{})
 	a.checkJournal(strings.Repeat("order: attempt 1 on default: kill once\n", 2))
+}
+
+func TestRailsInterruptsAContinuationWhenPumaStops(t *testing.T) {
+	t.Parallel()
+	for mode, processes := range map[string]string{"single mode": "0", "cluster mode": "2"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			const rows = 45
+			a := newRails(t)
+			a.env["WEB_CONCURRENCY"] = processes
+			a.startServer()
+			a.startWorker("default")
+			a.command("import").awaitExit(0)
+			a.awaitLines(3)
+			a.stopServer()
+			if len(a.journal()) == rows {
+				t.Fatal("Puma waited for the whole job")
+			}
+
+			a.write("proceed", "")
+			a.startServer()
+			a.awaitLines(rows)
+			a.awaitCounts("default", wire.JobCounts{})
+			var want strings.Builder
+			for row := range rows {
+				fmt.Fprintf(&want, "import: row %d\n", row)
+			}
+			a.checkJournal(want.String())
+		})
+	}
 }
 
 func TestRailsKeepsItsMiddlewareForOtherPaths(t *testing.T) {

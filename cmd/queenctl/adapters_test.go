@@ -57,8 +57,12 @@ func TestAdaptersRunABacklogThroughADeploymentAndAnOutage(t *testing.T) {
 			forward(rw, r)
 			limited.CompareAndSwap(false, rw.Header().Get("Retry-After") != "")
 		})
+		// A loaded machine cannot reach the plan's own rate.
+		a.ok("clusters", "update", a.cluster, "--limit", "max_msgs_per_sec=1", "--limit", "msgs_burst=1")
 		a.startServer()
 		producer := a.command("backlog")
+		a.await("the rate limit to refuse a push", limited.Load)
+		a.ok("clusters", "update", a.cluster, "--limit", "max_msgs_per_sec=inherit", "--limit", "msgs_burst=inherit")
 		a.startWorker("default")
 
 		a.awaitLines(50)
@@ -99,9 +103,6 @@ func TestAdaptersRunABacklogThroughADeploymentAndAnOutage(t *testing.T) {
 			want = append(want, job+": attempt 1 on default: ok\n")
 		}
 		a.checkJournal(strings.Join(want, ""))
-		if !limited.Load() {
-			t.Error("the plan's rate has refused no push")
-		}
 	})
 }
 
@@ -130,6 +131,27 @@ func TestAdaptersFinishARunningJobInADeployment(t *testing.T) {
 		a.deploy()
 		a.awaitCounts("default", wire.JobCounts{})
 		a.checkJournal("slow: attempt 1 on default: outlast a deployment\nslow: finished\n")
+	})
+}
+
+func TestAdaptersFinishARunningJobWhenItsWorkerIsReplaced(t *testing.T) {
+	forBothFrameworks(t, func(t *testing.T, install func(*testing.T) *application) {
+		a := install(t)
+		a.startServer()
+		a.enqueue("slow", "wait for the test")
+		stopping := a.startWorker("default")
+		a.awaitLines(1)
+		stopping.signal(syscall.SIGTERM)
+		a.startWorker("default")
+		select {
+		case <-stopping.exited:
+			t.Error("the worker exited while its job was running")
+		case <-time.After(35 * time.Second): // the job outlasts a lease, and the stop timeout of a command
+		}
+		a.write("proceed", "")
+		stopping.awaitExit(0)
+		a.awaitCounts("default", wire.JobCounts{})
+		a.checkJournal("slow: attempt 1 on default: wait for the test\nslow: finished\n")
 	})
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit"
@@ -22,8 +24,9 @@ import (
 // workTest is a cluster with the queue "jobs", and a folder in which its workers run.
 type workTest struct {
 	*cli
-	sdk *client.Client
-	dir string
+	sdk      *client.Client
+	dir      string
+	patience time.Duration // of each wait; 0 means testkit.Patience
 }
 
 // newWorkTest configures the queue with the flags of queues configure. Retries come almost at once, unless the flags say otherwise.
@@ -57,7 +60,7 @@ func (w *workTest) pushItem(item client.Item) {
 
 func (w *workTest) await(what string, ok func() bool) {
 	w.t.Helper()
-	testkit.Eventually(w.t, testkit.Patience, what, ok)
+	testkit.Eventually(w.t, cmp.Or(w.patience, testkit.Patience), what, ok)
 }
 
 func (w *workTest) jobs(state string) client.JobPage {

@@ -6,6 +6,7 @@ Artisan::command('tables', function () {
     DB::unprepared('
         PRAGMA journal_mode = WAL;
         CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT);
+        CREATE TABLE cache (key PRIMARY KEY, value, expiration INT);
         CREATE TABLE jobs (id INTEGER PRIMARY KEY AUTOINCREMENT, queue, payload, attempts INT, reserved_at INT, available_at INT,
             created_at INT);
         CREATE TABLE failed_jobs (id INTEGER PRIMARY KEY, uuid UNIQUE, connection, queue, payload, exception, failed_at);
@@ -20,6 +21,29 @@ Artisan::command('sizes', function () {
     $parts = implode(' + ', [Queue::pendingSize(), Queue::delayedSize(), Queue::reservedSize()]);
     $this->line(Queue::size() . " = $parts, oldest: $oldest");
     dispatch(new Steps('after reading'));
+});
+
+Artisan::command('size {queue}', fn ($queue) => $this->line('size: ' . Queue::size($queue)));
+
+Artisan::command('enums', function () {
+    Queue::push(new Steps('push'), '', QueueName::Mail);
+    Queue::later(3600, new Steps('later'), '', PlainQueueName::mail);
+    Queue::bulk([new Steps('bulk')], '', QueueName::Mail);
+    $this->line('size: ' . Queue::size(QueueName::Mail));
+});
+
+Artisan::command('report', function () {
+    dispatch(new Steps('report'))->onQueue('reports');
+});
+
+Artisan::command('reminders', function () {
+    Bus::batch([new DelayedSteps('attribute'), (new Steps('property'))->delay(3600), new Steps('no delay')])->dispatch();
+});
+
+Artisan::command('many {count}', function ($count) {
+    for ($n = 0; $n < $count; $n++) {
+        dispatch(new Steps("job $n"));
+    }
 });
 
 Artisan::command('enqueue {name} {steps=ok} {delay=0} {bytes=0}', function ($name, $steps, $delay, $bytes) {
@@ -41,6 +65,8 @@ Artisan::command('scenarios', function () {
     dispatch(new Steps('model', ['load'], ['argument' => Order::create()]));
     dispatch(new Steps('link', ['link']));
     dispatch(new Steps('output', ['print']));
+    dispatch(new Steps('relative file', ['write a file']));
+    dispatch(new Steps('streams', ['use the streams']));
     dispatch(fn () => record('closure', 'ran'));
     dispatch(new Steps('queue', ['release', 'ok'], ['tries' => 2]))->onQueue('mail');
     cache(['due delay' => time() + 3]);
@@ -59,7 +85,7 @@ Artisan::command('scenarios', function () {
     dispatch(new Steps('delete', ['delete'], ['tries' => 3]));
     dispatch(new Steps('middleware', ['ok'], ['tries' => 2]))->through([new ReleaseOnce()]);
     dispatch(new Steps('exit', ['exit']));
-    dispatch(new Steps('crash', ['kill', 'throw', 'ok'], ['tries' => 3]));
+    dispatch(new Steps('crash', ['kill', 'throw', 'ok'], ['tries' => 3, 'timeout' => 3]));
     dispatch(new Steps('timeout', ['spin', 'ok'], ['tries' => 2, 'timeout' => 1]));
 
     dispatch(new UniqueSteps('unique'));

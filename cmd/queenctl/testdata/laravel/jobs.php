@@ -70,6 +70,9 @@ class Steps implements ShouldQueue
             'exit' => exit(0),
             'kill' => posix_kill(getmypid(), 9),
             'outlast a deployment' => $this->outlastADeployment(),
+            'wait for the test' => $this->waitForTheTest(),
+            'write a file' => $this->writeAFile(),
+            'use the streams' => fwrite(STDERR, "progress\n") && fwrite(STDOUT, "result\n") && fgets(STDIN),
             'spin' => $this->spin(),
             'link' => record($this->name, url('/orders')),
             'compare' => record($this->name, $this->argument === AWKWARD ? 'same arguments' : 'other arguments'),
@@ -110,6 +113,20 @@ class Steps implements ShouldQueue
         record($this->name, 'finished');
     }
 
+    private function waitForTheTest()
+    {
+        while (!file_exists(__DIR__ . '/proceed')) {
+            usleep(50_000);
+        }
+        record($this->name, 'finished');
+    }
+
+    private function writeAFile()
+    {
+        file_put_contents('export.csv', 'rows');
+        record($this->name, file_exists(base_path('export.csv')) ? "in the application's folder" : 'in ' . getcwd());
+    }
+
     private function spin()
     {
         while (true) {
@@ -121,6 +138,19 @@ class Steps implements ShouldQueue
 class UniqueSteps extends Steps implements ShouldBeUnique {}
 
 class EncryptedSteps extends Steps implements ShouldBeEncrypted {}
+
+#[Illuminate\Queue\Attributes\Delay(3600)]
+class DelayedSteps extends Steps {}
+
+enum QueueName: string
+{
+    case Mail = 'mail';
+}
+
+enum PlainQueueName
+{
+    case mail;
+}
 
 class ReleaseOnce
 {

@@ -18,5 +18,9 @@ class SiteProvider extends Illuminate\Support\ServiceProvider
     {
         $this->app['router']->any('{path}', fn () => 'the home page')->where('path', '.*');
         recordQueueEvents();
+        if (env('FORWARD_REPORTS')) {
+            $this->app['queue']->forward('reports', 'default');
+            $this->app['queue']->forward('default', 'mail');
+        }
     }
 }

@@ -9,6 +9,10 @@ def backlog
   (1...500).each { |n| StepsJob.perform_later("job #{n}") }
 end
 
+def import
+  ImportJob.perform_later(0)
+end
+
 def scenarios
   Order.connection.create_table(:orders)
   order = Order.create!

@@ -42,6 +42,7 @@ class StepsJob < ActiveJob::Base
     when "release" then retry_job
     when "release for an hour" then raise Closed
     when "outlast a deployment" then outlast_a_deployment(name)
+    when "wait for the test" then wait_for_the_test(name)
     when "kill once" then kill_once
     when "enqueue too much" then StepsJob.perform_later("child", argument: "x" * 300_000)
     when "read the clock" then record(name, Time.now.to_f >= argument ? "waited" : "too early")
@@ -65,6 +66,11 @@ class StepsJob < ActiveJob::Base
     record(name, "finished")
   end
 
+  def wait_for_the_test(name)
+    sleep 0.05 until File.exist?("proceed")
+    record(name, "finished")
+  end
+
   def kill_once
     return if File.exist?("killed")
 
@@ -76,6 +82,18 @@ end
 class CallbacksJob < StepsJob
   %i[before_enqueue before_perform after_perform].each do |hook|
     public_send(hook) { record("callbacks", hook) }
+  end
+end
+
+# Makes the calls to the adapter that ActiveJob::Continuable makes in Rails 8.1, which Debian does not have.
+class ImportJob < ActiveJob::Base
+  def perform(cursor)
+    (cursor...45).each do |row|
+      record("import", "row #{row}")
+      sleep 1 unless File.exist?("proceed")
+      self.arguments = [row + 1]
+      return retry_job(wait: 1) if queue_adapter.stopping?
+    end
   end
 end
 

@@ -8,7 +8,7 @@ require "active_record/railtie"
 
 class Shop < Rails::Application
   config.root = File.expand_path("..", __dir__)
-  config.load_defaults 6.1
+  config.load_defaults Rails::VERSION::STRING.to_f
   config.eager_load = false
   config.cache_classes = true
   config.secret_key_base = "k" * 64
