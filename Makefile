@@ -370,7 +370,7 @@ fuzz: ## every fuzz target for FUZZTIME (10s)
 		done; \
 	done
 
-$(APPS)/app.js: $(APPS)/app.ts $(APPS)/pipeline.ts $(APPS)/node_modules/.packages | $(TS)/dist/.built
+$(APPS)/app.js: $(APPS)/app.ts $(APPS)/paths.ts $(APPS)/pipeline.ts $(APPS)/node_modules/.packages | $(TS)/dist/.built
 	$(TS)/node_modules/.bin/tsc -p $(APPS) --noEmitOnError
 
 apps-setup: $(APPS)/app.js bin/bench-python/.packages

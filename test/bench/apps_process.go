@@ -30,6 +30,7 @@ type appInput struct {
 	Concurrency int               `json:"concurrency"`
 	HandlerMs   int               `json:"handlerMs"`
 	Results     bool              `json:"results"`
+	Size        int               `json:"size"` // of a row in the group paths
 	Payloads    []json.RawMessage `json:"payloads"`
 	Profile     string            `json:"profile"` // file for a CPU profile of the Go pipeline
 }

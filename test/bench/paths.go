@@ -45,6 +45,7 @@ func (w *world) allPaths() []pathRow {
 	return slices.Concat(
 		w.listPaths(),
 		w.toolPaths(),
+		w.sdkPaths(),
 	)
 }
 

@@ -4,12 +4,15 @@ import json
 import multiprocessing
 import os
 import random
+import statistics
 import sys
 import threading
+import time
 import traceback
+from collections.abc import Callable
 from typing import Any
 
-from celery import Celery, group
+from celery import Celery, chord, group
 
 config = json.loads(sys.stdin.readline())
 processes = multiprocessing.get_context("fork")
@@ -31,8 +34,28 @@ def count(tasks: int = 1) -> None:
 
 
 @app.task
-def handle(event: dict[str, Any]) -> None:
+def handle(event: Any) -> None:
     count()
+
+
+def median_ms(work: Callable[[], object], repeats: int, clock: Callable[[], float] = time.perf_counter) -> float:
+    durations = []
+    for _ in range(repeats):
+        began = clock()
+        work()
+        durations.append(clock() - began)
+    return 1000 * statistics.median(durations)
+
+
+def measure_path() -> tuple[int, float]:
+    """Returns a number of tasks, and the milliseconds that each took."""
+    records, members = config["payloads"], config["size"]
+    if config["mode"] == "arguments":
+        return 100, median_ms(lambda: handle.apply_async([records], ignore_result=True), 100, time.process_time)
+    handle.delay(None).get()  # waits for the worker's start
+    if config["mode"] == "get":
+        return 100, median_ms(lambda: handle.delay(records).get(), 100)
+    return members, median_ms(lambda: chord([handle.s(record) for record in records])(handle.s()).get(), 1) / members
 
 
 def push_forever() -> None:
@@ -59,10 +82,17 @@ def report_until_end_of_input() -> None:
         print(done.value, 0, flush=True)
 
 
-if config["mode"] == "work":
+if config["mode"] == "arguments":
+    print(*measure_path(), flush=True)
+    sys.exit()
+
+if config["mode"] in ("work", "get", "chord"):
     worker = processes.Process(target=work)
     worker.start()
-    report_until_end_of_input()
+    if config["mode"] == "work":
+        report_until_end_of_input()
+    else:
+        print(*measure_path(), flush=True)
     worker.terminate()
     worker.join()
     sys.exit(worker.exitcode)
