@@ -321,7 +321,8 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte,
 	}
 	defer resp.Body.Close()
 	c.reportWarnings(ctx, base, resp.Header)
-	whole := bytes.NewBuffer(make([]byte, 0, min(max(resp.ContentLength, 0), 1<<20)+bytes.MinRead))
+	const maxReserved = 8 << 20 // above the size of a large pop, for which a growing buffer would be copied several times
+	whole := bytes.NewBuffer(make([]byte, 0, min(max(resp.ContentLength, 0), maxReserved)+bytes.MinRead))
 	_, err = whole.ReadFrom(resp.Body)
 	text := whole.Bytes()
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
