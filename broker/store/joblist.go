@@ -13,7 +13,9 @@ import (
 
 // No lock. Indexes: those of the partitions, cursors, spans and segments by their keys.
 var (
-	listJobs = statement(`SELECT q.name, p.name, m.consumer_group, m.at, p.id, p.uid, g.base_offset, g.end_offset, g.created_at, g.raw_bytes, d.*
+	listJobs = statement(`SELECT q.name, p.name, m.consumer_group, m.at, p.id, p.uid,
+    g.base_offset, g.end_offset, g.created_at, g.raw_bytes, d.*,
+    EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = m.consumer_group OFFSET 0)
 FROM (SELECT * FROM queen.list_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) WITH ORDINALITY ORDER BY ordinality OFFSET $15) m
 CROSS JOIN LATERAL queen.partition_row(m.partition_id) p CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
 JOIN LATERAL (
