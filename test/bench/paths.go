@@ -44,6 +44,8 @@ type pathCosts struct {
 func (w *world) allPaths() []pathRow {
 	return slices.Concat(
 		w.listPaths(),
+		w.segmentPaths(),
+		w.kvPaths(),
 		w.toolPaths(),
 		w.sdkPaths(),
 	)
