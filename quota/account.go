@@ -199,7 +199,7 @@ func rateAndBurst(perSecond, burst *float64) (rate, whole int64) {
 	return limit.Micro(*perSecond), limit.Micro(*burst)
 }
 
-func same(a, b *int64) bool { return a == b || a != nil && b != nil && *a == *b }
+func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // countsNames reports whether the plan has a cap on queues or partitions.
 func (acc *account) countsNames() bool { return acc.active[limitQueues] || acc.active[limitPartitions] }

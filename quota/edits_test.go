@@ -30,3 +30,41 @@ func TestARaisedRateCountsFromTheEdit(t *testing.T) {
 		refused(t, g, c, push(1), later, wire.RateLimited, plans.LimitMessages)
 	})
 }
+
+// The bucket is full when its limit is raised, and the next requests go to a gateway that has not served the cluster yet.
+func TestARaisedBurstFillsFromTheEdit(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{1, 3} {
+		for _, ofKey := range []bool{false, true} {
+			limiters, c, keyID := gatewaysOf(t, n), clusterWith(nil), uuid.New()
+			var key *plans.Key
+			setRate := func(rate, burst float64, at time.Time) {
+				contents := plans.Contents{}
+				if ofKey {
+					limits := &plans.KeyLimits{MessagesPerSecond: &rate, MessagesBurst: &burst}
+					key = &plans.Key{ID: keyID, LimitedAs: keyID, Cluster: c, Limits: limits}
+					contents.Keys = []*plans.Key{key}
+				} else {
+					c = edited(c, messageRate(rate, burst))
+				}
+				contents.Clusters = []*plans.Cluster{c}
+				for _, g := range limiters {
+					g.ApplyLimits(plans.NewSnapshot(contents), at)
+					if f := g.fleet(); f != nil {
+						f.pipe.Wait()
+					}
+				}
+			}
+			setRate(20, 100, start)
+			admit(t, limiters[0], c, by(key, push(100)), start)
+			edit := start.Add(20 * time.Second)
+			setRate(200, 400, edit)
+			for i := range 4 {
+				admit(t, limiters[(i+1)%n], c, by(key, push(100)), edit.Add(2*time.Second))
+			}
+			if _, err := send(limiters[0], c, by(key, push(1)), stored, edit.Add(2*time.Second)); err == nil {
+				t.Errorf("%d gateways admitted more than the burst", n)
+			}
+		}
+	}
+}
