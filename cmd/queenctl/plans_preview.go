@@ -57,6 +57,9 @@ func effect(i wire.PlanImpact) string {
 	if i.OverNow {
 		parts = append(parts, "already over")
 	}
+	if !i.Unlimited && i.Peak == i.Allowed && i.Refused+i.RefusedBefore+i.Delayed == 0 {
+		parts = append(parts, "at the limit")
+	}
 	if i.Refused > 0 || i.RefusedBefore > 0 {
 		parts = append(parts, fmt.Sprintf("%s refused (now %d)", count(i.Refused, "request"), i.RefusedBefore))
 	}

@@ -333,6 +333,7 @@ CREATE TABLE queengate.demand (
     kv_writes bytea,
     parked bytea,
     sizes bytea,
+    refused_pushes bytea,
     PRIMARY KEY (cluster_id, hour, id),
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
 );

@@ -112,6 +112,7 @@ func recordDay(ctx context.Context, r *demand.Recorder, cluster uuid.UUID) (err 
 			n, size := 1+random.IntN(9), 100+random.Int64N(900)
 			g.Request(&quota.Request{Cost: wire.CostMessages, Messages: n, LargestItem: size, BodyBytes: size * int64(n)}, "", at)
 			g.Request(&quota.Request{Cost: wire.CostDelivery}, "", at)
+			g.Polled("workers", at)
 			g.Delivered(n, at)
 			g.Request(&quota.Request{Cost: wire.CostSettle}, "", at)
 		}

@@ -148,7 +148,8 @@ func TestPreviewRespectsOverridesAndModesAndSavesNothing(t *testing.T) {
 	const shadow = `{"limits":{"max_batch_items":2},"modes":{"batch":"shadow","key_req":"shadow"}}`
 	affects(`{}`)
 	affects(shadow)
-	affects(`{"limits":{"max_batch_items":3,"max_queues":1}}`)
+	affects(`{"limits":{"max_batch_items":3,"max_queues":2}}`)
+	affects(`{"limits":{"max_queues":1}}`, plain, overridden, shadowed) // they could create no further queue
 	affects(`{"limits":{"max_batch_items":2}}`, plain)
 	affects(`{"features":{}}`, kvUser)
 	affects(`{"limits":{"max_retention_seconds":60},"unbounded_retention":"refuse"}`, plain, overridden, shadowed)

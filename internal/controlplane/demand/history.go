@@ -22,7 +22,7 @@ const (
 )
 
 // HistoryLimits returns the names of the limits that have a history.
-func HistoryLimits() []string { return slices.Clone(seriesNames[:]) }
+func HistoryLimits() []string { return slices.Clone(seriesNames[:seriesRefusedPushes]) }
 
 // HistoryQuery selects a history.
 type HistoryQuery struct {
@@ -79,7 +79,7 @@ var hourSums = sync.Pool{New: func() any { return new(hourSum) }}
 func newRecording(q HistoryQuery, now time.Time) *recording {
 	limit, _ := plans.Define(q.Limit)
 	rec := &recording{
-		cluster: q.Cluster.ID, limit: limit, id: seriesID(slices.Index(seriesNames[:], q.Limit)),
+		cluster: q.Cluster.ID, limit: limit, id: seriesOf(q.Limit),
 		deliveries: paysForDeliveries(&limit, &q.Cluster.Limits), from: now.Add(-q.Window).Unix(), to: now.Unix(),
 	}
 	for hour := rec.from / hourSeconds; hour <= rec.to/hourSeconds; hour++ {
@@ -106,13 +106,18 @@ func (rec *recording) hour(hour int64) *hourSum {
 	return rec.hours[i]
 }
 
-// load reads the saved demand of all gateways, and then adds what this gateway has not saved yet. In that order, a save in between
-// hides its few seconds from this one call. In the other, it would double them.
+// load reads the saved demand of all gateways, and adds what this gateway has not saved yet.
 func (r *Recorder) load(ctx context.Context, rec *recording, now time.Time) error {
+	r.saving.Lock()
+	defer r.saving.Unlock()
 	var columns [columnCount]bool
 	_, columns[sizesColumn] = sizeOfLimit[rec.limit.Name]
-	columns[seriesDelivery] = rec.deliveries
 	columns[rec.id] = true
+	if hasHiddenDemand(rec.id) {
+		for _, column := range hiddenColumns {
+			columns[column] = true
+		}
+	}
 	err := r.read(ctx, []uuid.UUID{rec.cluster}, columns, time.Unix(rec.from, 0), now, func(saved *hourSum) {
 		h := rec.hour(saved.hour)
 		*h = *saved
@@ -139,12 +144,15 @@ func (rec *recording) demandAt(unix int64) int64 {
 	if h == nil {
 		return 0
 	}
-	own := h.series[rec.id][unix%hourSeconds]
+	second := unix % hourSeconds
+	own := h.series[rec.id][second]
 	switch {
 	case rec.id == seriesRequests:
-		return own.requests() + own.amount()
+		hidden := h.hidden(rec.id, second, refusers{requests: true}, false)
+		return own.requests() + own.amount() + hidden.amount
 	case rec.deliveries:
-		return own.amount() + h.series[seriesDelivery][unix%hourSeconds].amount()
+		hidden := h.hidden(rec.id, second, refusers{messages: true}, true)
+		return own.amount() + h.series[seriesDelivery][second].amount() + hidden.debit
 	}
 	return own.amount()
 }

@@ -131,14 +131,14 @@ func TestSuggestions(t *testing.T) {
 		mode   plans.Mode
 		want   string
 	}{
-		"too low":             {"msgs", values{"max_msgs_per_sec": 10}, plans.Enforce, "10/20 -> 50/100"},
-		"shadow":              {"msgs", values{"max_msgs_per_sec": 10}, plans.Shadow, "10/20 -> 50/100"},
+		"too low":             {"msgs", values{"max_msgs_per_sec": 10}, plans.Enforce, "10/20 -> 60/120"},
+		"shadow":              {"msgs", values{"max_msgs_per_sec": 10}, plans.Shadow, "10/20 -> 60/120"},
 		"off":                 {"msgs", values{"max_msgs_per_sec": 10}, plans.Off, "-/-"},
-		"blocked":             {"msgs", values{"max_msgs_per_sec": 0}, plans.Enforce, "0/0 -> 50/100"},
+		"blocked":             {"msgs", values{"max_msgs_per_sec": 0}, plans.Enforce, "0/0 -> 60/120"},
 		"unlimited":           {"msgs", nil, plans.Enforce, "-/-"},
 		"enough":              {"msgs", values{"max_msgs_per_sec": 51}, plans.Enforce, "51/102"},
-		"large burst is kept": {"msgs", values{"max_msgs_per_sec": 10, "msgs_burst": 700}, plans.Enforce, "10/700 -> 40/700"},
-		"delays help":         {"msgs", values{"max_msgs_per_sec": 10, "max_delay_ms": 20_000}, plans.Enforce, "10/20 -> 40/80"},
+		"large burst is kept": {"msgs", values{"max_msgs_per_sec": 10, "msgs_burst": 700}, plans.Enforce, "10/700 -> 50/700"},
+		"delays help":         {"msgs", values{"max_msgs_per_sec": 10, "max_delay_ms": 20_000}, plans.Enforce, "10/20 -> 50/100"},
 		"one large request":   {"kv_writes", values{"kv_writes_per_sec": 5}, plans.Enforce, "5/10 -> 5/120"},
 		"no demand":           {"kv_reads", values{"kv_reads_per_sec": 0}, plans.Enforce, "0/0"},
 		"too few slots":       {"parked", values{"max_parked_pops": 2}, plans.Enforce, "2/- -> 8/-"},
@@ -203,7 +203,7 @@ func TestAPreviewOfASuggestionRefusesNothing(t *testing.T) {
 				t.Errorf("%s: %s refuses requests or lowers a value", d.Name, describeValues(h))
 			}
 			lower := roundValues[max(0, slices.Index(roundValues, s.Rate)-1)]
-			if lower < s.Rate && lower >= *h.Allowed && refused(lower, max(2*lower, *h.Burst)) == 0 {
+			if lower < s.Rate && lower >= *h.Allowed && refused(lower*usableRate, max(2*lower, *h.Burst)) == 0 {
 				t.Errorf("%s: got %s, but %v suffices", d.Name, describeValues(h), lower)
 			}
 		}

@@ -210,6 +210,9 @@ func (c *comparison) sizesAbove(id sizeID, most float64) *tally {
 func (c *comparison) compareRate(d *plans.Definition) {
 	before, limitedBefore := rateOf(d, &c.Before.Limits)
 	after, limited := rateOf(d, &c.After.Limits)
+	if limited && hasHiddenDemand(seriesOf(d.Name)) {
+		after.raised = c.raisedBesides(d.Name)
+	}
 	stricter := limited && (!limitedBefore || !after.covers(before))
 	if !limited && !limitedBefore || !c.replays(stricter, limited != limitedBefore || after != before) {
 		return
@@ -228,12 +231,25 @@ func (c *comparison) compareRate(d *plans.Definition) {
 	})
 }
 
+// raisedBesides returns the rates, other than the named one, that admit more pushes after the change.
+func (c *Change) raisedBesides(name string) refusers {
+	raises := func(other string) bool {
+		d, _ := plans.Define(other)
+		before, limitedBefore := rateOf(&d, &c.Before.Limits)
+		after, limited := rateOf(&d, &c.After.Limits)
+		return other != name && limitedBefore && (!limited || !before.covers(after))
+	}
+	return refusers{messages: raises(plans.LimitMessages), requests: raises(plans.LimitRequests)}
+}
+
 // replayRate adds the steps for a rate, and returns a function that gives their result.
 func (c *comparison) replayRate(name string, r rate) func() *tally {
-	b := newBucket(seriesID(slices.Index(seriesNames[:], name)), r)
+	b := newBucket(seriesOf(name), r)
 	c.step(b.id, func(h *hourSum) { b.replay(h, c.from) })
-	if r.deliveries {
-		c.columns[seriesDelivery] = true
+	if hasHiddenDemand(b.id) {
+		for _, column := range hiddenColumns {
+			c.columns[column] = true
+		}
 	}
 	// A batch above the burst never passes, but the average size of its second can hide it.
 	oversized := new(tally)
@@ -252,13 +268,23 @@ func (c *comparison) compareAmount(d *plans.Definition) {
 		return
 	}
 	old, changed, level := c.replayAmount(d.Name, before), c.replayAmount(d.Name, after), float64(c.Levels[d.Name])
+	_, isSize := sizeOfLimit[d.Name]
+	_, isQuota := sizesOfQuota[d.Name]
+	if isQuota && after < before && level >= after { // it would refuse every push that has passed, too
+		c.step(sizesColumn, func(h *hourSum) { changed.replaySizes(h.sizes, sizeStores, 0, c.from) })
+	}
 	c.results = append(c.results, func() (wire.PlanImpact, effect) {
 		impact := wire.PlanImpact{Limit: d.Name, Field: d.Column, Unit: d.Unit, Allowed: after, Peak: level, OverNow: level > after}
 		if math.IsInf(after, 1) {
 			impact.Allowed, impact.Unlimited = 0, true
 		}
 		impact, e := describe(impact, old, changed, after < before)
-		if level > 0 && level >= before { // full now, though refusals are not predicted for counts
+		// Refusals are not predicted for counts, but one that has reached its limit cannot grow.
+		switch {
+		case level == 0 || isSize && level <= before:
+		case level >= after && after < before && !isSize:
+			e = worse
+		case level >= before:
 			e = max(e, remaining)
 		}
 		return impact, e
@@ -267,13 +293,15 @@ func (c *comparison) compareAmount(d *plans.Definition) {
 
 func (c *comparison) replayAmount(name string, most float64) *tally {
 	t := new(tally)
+	ids, isQuota := sizesOfQuota[name]
 	switch id, isSize := sizeOfLimit[name]; {
 	case isSize:
 		return c.sizesAbove(id, most)
 	case name == plans.LimitParked:
 		c.step(seriesParked, func(h *hourSum) { t.replayParked(h, most, c.from) })
-	case (name == plans.LimitStorage || name == plans.LimitMonth) && float64(c.Levels[name]) >= most:
-		return c.sizesAbove(sizeStores, 0) // a full quota refuses every push
+	case isQuota:
+		refusals := &quotaReplay{ids: ids, allowed: most}
+		c.step(sizesColumn, func(h *hourSum) { refusals.replay(t, h.sizes, c.from) })
 	}
 	return t
 }

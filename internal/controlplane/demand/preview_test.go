@@ -246,7 +246,8 @@ func BenchmarkReplay(b *testing.B) {
 	}
 	encoded, decoded := appendSeries(nil, 0, hours[0].series[seriesMessages][:]), new(series)
 	replay := func(perSecond float64) func(*hourSum) {
-		return func(h *hourSum) { newBucket(seriesMessages, rate{perSecond, 2 * perSecond, 0, true}).replay(h, 0) }
+		r := rate{perSecond: perSecond, burst: 2 * perSecond, deliveries: true}
+		return func(h *hourSum) { newBucket(seriesMessages, r).replay(h, 0) }
 	}
 	for name, f := range map[string]func(*hourSum){
 		"decode": func(*hourSum) { _ = decoded.merge(encoded) }, "ample": replay(500), "tight": replay(55),

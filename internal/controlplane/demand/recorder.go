@@ -34,6 +34,8 @@ type Recorder struct {
 
 	flushing *semaphore.Weighted // guards unsaved
 	unsaved  []row
+
+	saving sync.Mutex // held while rows are in neither the trackers nor the database, and while a history reads both
 }
 
 // NewRecorder returns a Recorder. Its owner calls FlushDue and Compact regularly.
@@ -82,6 +84,8 @@ func (r *Recorder) flush(ctx context.Context, now time.Time, all bool) error {
 		return err
 	}
 	defer r.flushing.Release(1)
+	r.saving.Lock()
+	defer r.saving.Unlock()
 	r.mu.Lock()
 	active := r.active
 	r.active = nil

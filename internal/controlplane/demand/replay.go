@@ -29,6 +29,39 @@ func (t *tally) replaySizes(h histograms, id sizeID, allowed float64, from int64
 	}
 }
 
+// quotaReplay replays the requests that a storage or monthly quota has refused.
+type quotaReplay struct {
+	ids      quotaSizes
+	allowed  float64
+	admitted float64 // the bytes or messages of those that would have passed
+}
+
+// replay admits them as far as allowed exceeds the quota that refused them. It takes those of an hour to be equal in size.
+func (q *quotaReplay) replay(t *tally, h histograms, from int64) {
+	var requests, excess int64
+	for _, b := range h {
+		switch b.id() {
+		case q.ids.limit:
+			requests += b.count
+		case q.ids.excess:
+			excess += b.count
+		}
+	}
+	for _, b := range h {
+		if b.id() != q.ids.limit || b.last < from {
+			continue
+		}
+		size := float64(excess) / float64(requests)
+		room := max(0, q.allowed-float64(b.largest)-q.admitted)
+		passed := int64(min(room/size, float64(b.count)))
+		q.admitted += float64(passed) * size
+		if passed < b.count {
+			t.refused += b.count - passed
+			t.last = max(t.last, b.last)
+		}
+	}
+}
+
 // replayParked refuses the polls that began while all slots were taken.
 func (t *tally) replayParked(h *hourSum, allowed float64, from int64) {
 	for i, s := range &h.series[seriesParked] {
@@ -48,6 +81,8 @@ type rate struct {
 	perSecond, burst float64
 	delay            float64 // seconds that a request may wait for tokens
 	deliveries       bool    // are debited from it, because they have no rate of their own
+
+	raised refusers // the rates that the same change raises, so that the pushes which they refused reach this one
 }
 
 // rateOf returns false for a rate that refuses nothing.
@@ -64,7 +99,7 @@ func configuredRate(d *plans.Definition, l *plans.Limits) (rate, bool) {
 	if perSecond == nil {
 		return rate{}, false
 	}
-	return rate{*perSecond, *burst, l.MaxDelay().Seconds(), paysForDeliveries(d, l)}, true
+	return rate{perSecond: *perSecond, burst: *burst, delay: l.MaxDelay().Seconds(), deliveries: paysForDeliveries(d, l)}, true
 }
 
 func paysForDeliveries(d *plans.Definition, l *plans.Limits) bool {
@@ -89,6 +124,7 @@ type bucket struct {
 	tally
 	id         seriesID
 	deliveries bool
+	raised     refusers
 	maxBatch   int64 // the burst in whole tokens
 	burst      int64
 	perPart    int64 // refill
@@ -103,7 +139,7 @@ type bucket struct {
 func newBucket(id seriesID, r rate) *bucket {
 	units := func(tokens float64) int64 { return int64(tokens*token + .5) }
 	b := &bucket{
-		id: id, deliveries: r.deliveries, maxBatch: int64(r.burst), burst: units(r.burst), level: units(r.burst),
+		id: id, deliveries: r.deliveries, raised: r.raised, maxBatch: int64(r.burst), burst: units(r.burst), level: units(r.burst),
 		perPart: units(r.perSecond / secondParts), credit: units(r.delay * r.perSecond),
 	}
 	if b.floor = -b.credit - units(min(5*r.burst, 60*r.perSecond)); id == seriesRequests {
@@ -144,7 +180,8 @@ func (b *bucket) absorbs(h *hourSum) bool {
 // replay runs the seconds of an hour that are not before from. A preview spends most of its time in this loop.
 func (b *bucket) replay(h *hourSum, from int64) {
 	start := h.hour * hourSeconds
-	if b.absorbs(h) {
+	hides := h.used[seriesRefusedPushes] && hasHiddenDemand(b.id)
+	if !hides && b.absorbs(h) {
 		from = max(from, start+hourSeconds-2) // only the end of the hour affects the next
 	}
 	own, delivery := &h.series[b.id], &h.series[seriesDelivery]
@@ -156,43 +193,70 @@ func (b *bucket) replay(h *hourSum, from int64) {
 		} else if b.deliveries && delivery[i].amount() > 0 {
 			debit, parts = delivery[i].amount(), parts|delivery[i].parts()
 		}
+		if hides {
+			parts |= h.series[seriesRefusedPushes][i].parts()
+		}
 		if parts == 0 {
 			continue
 		}
-		b.peak = max(b.peak, amount+debit)
 		first, length := (start+i)*secondParts+int64(spans[parts].first), int64(spans[parts].length)
 		level, refill := min(b.burst, b.level+min(first-b.at, b.fullAfter)*b.perPart), length*b.perPart
+		if hides {
+			fits := level+b.credit+refill-(amount+debit)*token >= token
+			extra := h.hidden(b.id, i, b.passing(fits), b.deliveries)
+			requests, amount, debit = requests+extra.requests, amount+extra.amount, debit+extra.debit
+		}
+		b.peak = max(b.peak, amount+debit)
 		b.level, b.at = level+(refill-(amount+debit)*token), first+length
 		if b.level < token || amount > b.maxBatch*requests {
-			b.throttle(level, refill, debit*token, requests, amount*token, start+i)
+			var caused int64
+			if b.deliveries {
+				caused = min(debit, round(float64(amount)*h.ratiosAt(i).deliveries))
+			}
+			b.throttle(level, refill-(debit-caused)*token, refill, caused*token, requests, amount*token, start+i)
 		}
 	}
 }
 
-// throttle decides a second that begins at level and in which the tokens may not suffice.
-func (b *bucket) throttle(level, refill, debit, requests, amount, at int64) {
+// passing returns the refused pushes whose hidden demand counts. fits says that the second passes without that demand.
+func (b *bucket) passing(fits bool) refusers {
+	by := b.raised
+	switch b.id {
+	case seriesMessages:
+		by.messages = true // throttle drops the deliveries of those that it refuses again
+	case seriesRequests:
+		by.requests = fits
+	}
+	return by
+}
+
+// throttle decides a second that begins at level and in which the tokens may not suffice. caused is the debit for the deliveries
+// of its pushes, which only those that pass incur. gain is the refill less all other debits.
+func (b *bucket) throttle(level, gain, refill, caused, requests, amount, at int64) {
 	var passed, delayed int64
-	gain, size := refill-debit, max(1, amount/max(1, requests))
+	size := max(1, amount/max(1, requests))
+	causedByEach := caused / max(1, requests)
+	cost := size + causedByEach
 	switch available := level + b.credit; {
 	case requests == 0:
 		gain -= amount // deliveries to polls that began earlier
 	case b.id == seriesDelivery: // a pop needs one token, and pays afterwards
 		passed = (available + gain - token + size) / size
 	case size <= b.burst: // if debits outrun the refill, they empty the bucket along with the requests
-		passed = (available + max(gain, 0)) / (size - min(gain, 0)/requests)
+		passed = (available + max(gain, 0) + causedByEach) / (cost - min(gain, 0)/requests)
 	}
 	passed = max(0, min(passed, requests))
 	if open := b.at-b.shareAt <= shareLinger; open && size <= b.burst {
 		b.share = max(level, min(b.burst, b.share+(b.at-b.shareAt)*(b.perPart/shareDivisor)))
 		passed = max(passed, min(requests, b.share/size))
 		b.share, b.shareAt = max(0, b.share-passed*size), b.at
-	} else if !open && b.deliveries && passed < requests && gain < refill/shareDivisor {
+	} else if !open && b.deliveries && passed < requests && gain-passed*causedByEach < refill/shareDivisor {
 		b.share, b.shareAt = 0, b.at
 	}
-	b.level = level + gain - passed*size
+	b.level = level + gain - passed*cost
 	if b.credit > 0 && b.level < 0 {
 		if delayed = passed; level > 0 {
-			if delayed = (size - 1 - b.level) / size; b.id == seriesDelivery {
+			if delayed = max(0, cost-1-causedByEach-b.level) / cost; b.id == seriesDelivery {
 				delayed-- // the pop that empties the bucket does not wait
 			}
 		}

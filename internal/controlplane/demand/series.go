@@ -1,7 +1,8 @@
 // Package demand records what clusters ask of their limits, charts it, and replays it against a changed plan.
 //
 // The demand on a limit is the admitted requests plus those that this limit refused. A request that was refused for
-// another reason took nothing from it, so each limit can be replayed on its own.
+// another reason took nothing from it, so each limit can be replayed on its own. hidden.go adds what refused pushes would
+// have caused.
 package demand
 
 import (

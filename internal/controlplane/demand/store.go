@@ -64,10 +64,14 @@ type hourSum struct {
 	series  [seriesCount]series
 	used    [seriesCount]bool
 	sizes   histograms
+
+	ratios      [hourBlocks]ratios // see ratiosAt
+	ratiosKnown bool
 }
 
 func (h *hourSum) reset(cluster uuid.UUID, hour int64) {
 	h.cluster, h.hour, h.sizes = cluster, hour, h.sizes[:0]
+	h.ratiosKnown = false
 	for id, used := range h.used {
 		if used {
 			h.series[id], h.used[id] = series{}, false
@@ -76,6 +80,7 @@ func (h *hourSum) reset(cluster uuid.UUID, hour int64) {
 }
 
 func (h *hourSum) add(r *row) error {
+	h.ratiosKnown = false
 	for id := range seriesCount {
 		h.used[id] = h.used[id] || len(r.columns[id]) > 0
 		if err := h.series[id].merge(r.columns[id]); err != nil {

@@ -10,6 +10,9 @@ import (
 // maxRate is the largest rate or burst that a plan accepts.
 const maxRate = 1e9
 
+// usableRate is the part of a suggested rate that must suffice. The same traffic never repeats with exactly the same timing.
+const usableRate = 0.9
+
 // roundValues are the values that can be suggested, in ascending order.
 var roundValues = func() []float64 {
 	values := []float64{1, 2, 3, 4, 5, 6, 8}
@@ -60,7 +63,11 @@ func (rec *recording) suggestRate(current rate) *wire.LimitSuggestion {
 		return raised
 	}
 	rates := roundValuesFrom(current.perSecond)
-	i := sort.Search(len(rates), func(i int) bool { return rec.suffices(raisedTo(rates[i])) })
+	i := sort.Search(len(rates), func(i int) bool {
+		tight := raisedTo(rates[i])
+		tight.perSecond *= usableRate
+		return rec.suffices(tight)
+	})
 	found := raisedTo(rates[min(i, len(rates)-1)])
 	return &wire.LimitSuggestion{Rate: found.perSecond, Burst: &found.burst}
 }

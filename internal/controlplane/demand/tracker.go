@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/wire"
@@ -76,6 +77,11 @@ func (t *Tracker) Delivered(n int, now time.Time) {
 	second, _ := t.at(now.Unix())
 	t.holdUntil = 0
 	second[seriesDelivery].add(0, uint64(n), partOf(now))
+}
+
+// Polled records that a consumer group reads from the cluster.
+func (t *Tracker) Polled(group string, now time.Time) {
+	t.size(sizeGroups+sizeID(xxhash.Sum64String(group)%groupIDs), 1, now)
 }
 
 // Feature records an admitted request that needs f.

@@ -36,7 +36,7 @@ function summarize(level: Level, { samples, peak, window }: Demand) {
 
 function whatCounts({ name }: Level, { limits }: EffectiveLimits) {
   if (name === 'delivery') return 'A refused pop has no size, so the real demand may be higher.';
-  if (name === 'msgs' && limits.max_delivery_per_sec === null) return 'Pushes, also refused ones, and deliveries.';
+  if (name === 'msgs' && limits.max_delivery_per_sec === null) return 'Pushes and their deliveries, also for refused pushes.';
   return 'It includes what was refused.';
 }
 
@@ -97,8 +97,9 @@ export function SuggestedLimit({ level, demand }: { level: Level; demand?: Deman
         {!!suggested.burst && `, burst ${count(suggested.burst)}`}
       </strong>
       <small>
-        It would have refused nothing in {windows[window].name}. Retries count as demand and inflate it, so less may be
-        enough. A load that has only just begun may need more.
+        {level.name === 'delivery'
+          ? 'Your consumers need at least this much. They may need more, since a refused pop has no size.'
+          : `It would have refused nothing in ${windows[window].name}. Retries count as demand, so less may be enough.`}
       </small>
     </div>
   );
