@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -33,8 +34,8 @@ func (a *app) refusalCommand() *cobra.Command {
 		if r.Reason != "" {
 			rows = append(rows, row{"Reason:", string(r.Reason)}, row{"Issuer:", r.Issuer})
 		}
-		if l := r.Limit; l != nil {
-			rows = append(rows, row{"Limit:", fmt.Sprintf("%s, %s %s", l.Name, cell(l.Limit), strings.ReplaceAll(l.Unit, "_", " "))}, row{"Used:", l.Used})
+		if r.Limit != nil {
+			rows = append(rows, limitRows(r.Code, r.Limit)...)
 		}
 		rows = append(rows, row{"Fix:", r.Fix})
 		if r.Sampled {
@@ -45,6 +46,19 @@ func (a *app) refusalCommand() *cobra.Command {
 	cmd.Aliases = []string{"refusals"}
 	cmd.AddCommand(a.listRefusalsCommand())
 	return cmd
+}
+
+// limitRows describes the limit of a refusal.
+func limitRows(code wire.Code, l *wire.RefusedLimit) []row {
+	allowed := fmt.Sprintf("%s %s", cell(l.Limit), strings.ReplaceAll(l.Unit, "_", " "))
+	switch {
+	case code == wire.BatchExceedsBurst:
+		return []row{{"Limit:", "burst of " + l.Name + ", " + allowed}, {"Size:", l.Used}}
+	case strings.HasSuffix(l.Unit, "_per_second") && l.ResetSeconds > 0:
+		wait := time.Duration(l.ResetSeconds * float64(time.Second))
+		return []row{{"Limit:", l.Name + ", " + allowed}, {"Retry after:", wait.Round(time.Millisecond)}}
+	}
+	return []row{{"Limit:", l.Name + ", " + allowed}, {"Used:", l.Used}}
 }
 
 func (a *app) listRefusalsCommand() *cobra.Command {

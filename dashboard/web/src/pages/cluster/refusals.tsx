@@ -2,7 +2,7 @@ import { ShieldCheck } from 'lucide-preact';
 import { admin } from '../../api/control';
 import { allLimits, limitOf } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
-import { sentence } from '../../lib/format';
+import { count, duration, sentence } from '../../lib/format';
 import { here, setParams, useParams, withQuery } from '../../lib/router';
 import { DocsLink } from '../../ui/docs';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
@@ -26,7 +26,7 @@ interface Refusal {
   subject?: string;
   reason?: string;
   issuer?: string;
-  limit?: { name: string; limit: number; used: number; unit: string };
+  limit?: { name: string; limit: number; used: number; unit: string; reset_s: number };
   fix: string;
   sampling: string;
 }
@@ -39,8 +39,14 @@ export const OperatorRefusals = () => (
 
 const docsOf = ({ code }: Refusal) => `/docs/reference/errors#${code}`;
 
+/** A batch that can never fit has the name of a rate, but exceeds that rate's burst. */
+function labelOf(limit: NonNullable<Refusal['limit']>, code: string) {
+  const { label } = limitOf(limit);
+  return code === 'batch_exceeds_burst' ? `${label.replace(/ rate$/, '')} burst` : label;
+}
+
 function causeOf({ limit, reason, code }: Refusal) {
-  if (limit) return `${sentence(limitOf(limit).label)} limit`;
+  if (limit) return `${sentence(labelOf(limit, code))} limit`;
   return reason && code !== 'keys_unavailable' ? `Token: ${reason.replaceAll('_', ' ')}` : sentence(code);
 }
 
@@ -125,11 +131,15 @@ export function Refusals({ url, global }: { url: string; global?: boolean }) {
   );
 }
 
-function limitFacts(limit: NonNullable<Refusal['limit']>) {
-  const { label, kind } = limitOf(limit);
-  // A batch above the burst has the name of a rate, but is a plain count.
-  const format = kind.typed === 'rate' && !limit.unit.endsWith('_per_second') ? String : kind.format;
-  return { Limit: `${label}: ${format(limit.limit)}`, Usage: format(limit.used) };
+function limitFacts(limit: NonNullable<Refusal['limit']>, code: string): Record<string, string> {
+  const label = labelOf(limit, code);
+  if (code === 'batch_exceeds_burst')
+    return { Limit: `${label}: ${count(limit.limit)}`, 'Size of the request': count(limit.used) };
+  const { format } = limitOf(limit).kind;
+  const allowed = `${label}: ${format(limit.limit)}`;
+  if (limit.unit.endsWith('_per_second') && limit.reset_s)
+    return { Limit: allowed, 'Retry after': duration(Math.ceil(limit.reset_s)) };
+  return { Limit: allowed, Usage: format(limit.used) };
 }
 
 function Explanation({ refusal: r }: { refusal: Refusal }) {
@@ -145,7 +155,7 @@ function Explanation({ refusal: r }: { refusal: Refusal }) {
             Credential: r.key ? `${r.key.name} (${r.key.public_id})` : r.subject,
             ...(r.reason && { Reason: <code>{r.reason}</code>, Issuer: r.issuer }),
             'Refused by': sentence(r.source),
-            ...(r.limit && limitFacts(r.limit)),
+            ...(r.limit && limitFacts(r.limit, r.code)),
           }}
         />
       </Card>
