@@ -38,24 +38,31 @@ func (g *Gateway) RecordTo(d *demand.Recorder, r *refusals.Log) {
 }
 
 // beforeBody reports whether a limit can refuse a request whose body is unread. Those refusals are demand too, and
-// recordGatewayRefusal records them.
+// countRefusal records them.
 func beforeBody(l *wire.Limit) bool {
 	return l.Name == plans.LimitRequests || l.Name == plans.LimitBody
 }
 
-// recordDemand records a request that the plan has admitted, or refused with e.
-func (ex *exchange) recordDemand(quotaReq *quota.Request, e *wire.Error) {
+// recordRefusedDemand records a request that the plan has refused with e.
+func (ex *exchange) recordRefusedDemand(quotaReq *quota.Request, e *wire.Error) {
+	if e.Limit != nil && !beforeBody(e.Limit) && !ex.hasScopedToken() {
+		ex.load.Demand.Refused(quotaReq, e.Limit, ex.start)
+	}
+}
+
+// recordDemand records a request that the plan has admitted.
+func (ex *exchange) recordDemand(quotaReq *quota.Request) {
 	if ex.hasScopedToken() {
 		return
 	}
 	t := ex.load.Demand
-	if ex.admission == nil {
-		if e != nil && e.Limit != nil && !beforeBody(e.Limit) {
-			t.Request(quotaReq, e.Limit.Name, ex.start)
-		}
-		return
-	}
 	t.Request(quotaReq, "", ex.start)
+	switch {
+	case ex.pops():
+		t.Polled(ex.pop.Group, ex.start)
+	case fetches(ex.route):
+		t.Polled(ex.auditTarget, ex.start) // a Kafka group or topic; too many names do no harm
+	}
 	needed := make([]wire.Feature, 0, 4)
 	if f := ex.route.RequiredFeature(); f != "" {
 		needed = append(needed, f)
@@ -76,14 +83,14 @@ func (rec *recorder) recordGatewayRefusal(ex *exchange, e *wire.Error) {
 	if ex.mount != nil || ex.hasScopedToken() && e.Code == wire.RateLimited { // a long diff is throttled routinely
 		return
 	}
-	if l := e.Limit; l != nil && beforeBody(l) {
-		ex.load.Demand.Request(&quota.Request{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
-	}
-	if e.Limit != nil && e.Limit.Name == plans.LimitParked { // it may have been admitted first, to look for ready messages
-		ex.load.Demand.RefusedPoll(time.Now())
-	}
-	rec.recordRefusal(ex, e, e.Code.Status(), "gateway")
+	rec.recordRefusal(ex, e, e.Code.Status(), sourceGateway)
 }
+
+// The sources of a refusal.
+const (
+	sourceGateway = "gateway"
+	sourceBroker  = "broker"
+)
 
 // recordBrokerResponse records and counts a broker's response if it is a refusal.
 func (rec *recorder) recordBrokerResponse(ex *exchange, status int, body []byte) {
@@ -98,16 +105,36 @@ func (rec *recorder) recordBrokerResponse(ex *exchange, status int, body []byte)
 	if json.Unmarshal(body, &parsed) != nil || parsed.Code.Text() == "" {
 		parsed.Code = codeOfResponse(status, body)
 	}
-	if parsed.Limit != nil {
-		rec.limiter.BrokerRefused(ex.cluster, parsed.Limit.Name)
-	}
-	rec.recordRefusal(ex, &wire.Error{Code: parsed.Code, Detail: parsed.Error, Limit: (*wire.Limit)(parsed.Limit)}, status, "broker")
+	rec.recordRefusal(ex, &wire.Error{Code: parsed.Code, Detail: parsed.Error, Limit: (*wire.Limit)(parsed.Limit)}, status, sourceBroker)
 }
 
+// recordRefusal is the one place where a refusal is counted and logged for lookups. Call it when the refusal is sent.
 func (rec *recorder) recordRefusal(ex *exchange, e *wire.Error, status int, source string) {
-	if rec.refusals == nil {
+	if ex.mayRepeat {
+		ex.provisional = &provisionalRefusal{err: e, status: status, source: source}
 		return
 	}
+	if ex.cluster != nil {
+		rec.countRefusal(ex, e)
+	}
+	if rec.refusals != nil {
+		rec.logRefusal(ex, e, status, source)
+	}
+}
+
+// countRefusal counts a refusal for its limit, and records the demand that admit has not seen.
+func (rec *recorder) countRefusal(ex *exchange, e *wire.Error) {
+	rec.limiter.CountRefusal(ex.cluster, e, time.Now())
+	switch l := e.Limit; {
+	case l == nil:
+	case beforeBody(l):
+		ex.load.Demand.Request(&quota.Request{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
+	case l.Name == plans.LimitParked: // it may have been admitted first, to look for ready messages
+		ex.load.Demand.RefusedPoll(time.Now())
+	}
+}
+
+func (rec *recorder) logRefusal(ex *exchange, e *wire.Error, status int, source string) {
 	cluster, key := ex.cluster, ex.principal.Key
 	if cluster == nil && key == nil {
 		key = auth.KeyOf(rec.cache.Snapshot(), ex.headers.Authorization) // an expired key still has an owner
@@ -215,6 +242,8 @@ func (rec *recorder) meterResponse(ex *exchange, status, bytesOut int, now time.
 	switch {
 	case ex.metered:
 		u.BytesOut = newBytes
+	case ex.refused && status == httpkit.StatusClientClosed: // it was neither served nor refused
+		return
 	case ex.refused || isRefusal(status):
 		u.Refusals = 1
 	default:

@@ -40,9 +40,6 @@ func (g *Gateway) serveSchedules(ctx *fasthttp.RequestCtx, c *clientConn, body [
 		err = encoder.Encode(result)
 	}
 	if e := wire.AsError(err); e != nil {
-		if e.Limit != nil && ex.route.Op != wire.OpRunSchedule { // whose push has counted its own refusal
-			g.limiter.BrokerRefused(ex.cluster, e.Limit.Name) // counts any limit that is checked after admission
-		}
 		g.refuse(ctx, c, e)
 		return
 	}
@@ -74,7 +71,7 @@ func (g *Gateway) callSchedules(ex *exchange, body []byte) (any, error) {
 	case wire.OpPauseSchedule, wire.OpResumeSchedule:
 		return s.SetPaused(cluster, name, op == wire.OpPauseSchedule)
 	case wire.OpRunSchedule:
-		return s.RunNow(tickPusher{g, ex.principal}, ex.cluster, name)
+		return s.RunNow(tickPusher{Gateway: g, caller: ex.principal, manual: true}, ex.cluster, name)
 	case wire.OpDeleteSchedule:
 		deleted, err := s.Delete(cluster, name)
 		return map[string]bool{"deleted": deleted}, err
@@ -115,6 +112,7 @@ var pushRoute, _, _ = wire.Match(fasthttp.MethodPost, []byte("/api/v1/push"))
 type tickPusher struct {
 	*Gateway
 	caller auth.Principal // who requested a manual run, whose key is charged; zero for a tick
+	manual bool           // the caller's own request reports a refusal
 }
 
 func (g tickPusher) Cluster(id uuid.UUID) *plans.Cluster { return g.cache.Snapshot().ClusterByID(id) }
@@ -138,6 +136,8 @@ func (g tickPusher) Push(cluster *plans.Cluster, t schedule.Tick) *wire.Error {
 	ex.query = pushQueries[wire.SpoolNever]
 	ex.bytesIn = len(body)
 	ex.principal = g.caller
+	ex.mayRepeat = g.manual
+	defer ex.dropRefusal()
 	ex.subject = tickProducer
 	ex.cluster = cluster
 	ex.load = g.loads.Cluster(cluster.ID)

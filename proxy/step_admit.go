@@ -66,7 +66,11 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, quotaReq *quota
 	if ex.report.Delay != nil {
 		e, interrupted = g.delay(c, quotaReq)
 	}
-	ex.recordDemand(quotaReq, e)
+	if ex.admission != nil {
+		ex.recordDemand(quotaReq)
+	} else if e != nil && !ex.mayRepeat {
+		ex.recordRefusedDemand(quotaReq, e)
+	}
 
 	switch {
 	case interrupted == longpoll.ErrClientGone:

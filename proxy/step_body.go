@@ -65,10 +65,9 @@ func (g *Gateway) readPayload(ctx *fasthttp.RequestCtx, c *clientConn, p *payloa
 
 // bodyReader reads request bodies within their size limits, the memory budget and the minimum transfer rate.
 type bodyReader struct {
-	cfg     *Config
-	limiter *quota.Limiter
-	budget  *capacity.Budget
-	turns   *fair.Scheduler[uuid.UUID]
+	cfg    *Config
+	budget *capacity.Budget
+	turns  *fair.Scheduler[uuid.UUID]
 }
 
 // bodyLimit is the size limit of a body.
@@ -121,17 +120,9 @@ func (r *bodyReader) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange)
 	size := int64(rh.ContentLength()) // negative: chunked
 	limit := r.bodyLimit(ex.route, ex.cluster)
 	if size > limit.bytes || limit.blocks() {
-		return r.refuseBody(ex, limit, max(size, 0))
+		return limit.refuse(max(size, 0))
 	}
 	return nil
-}
-
-// refuseBody refuses and counts a body of which size bytes are declared or read.
-func (r *bodyReader) refuseBody(ex *exchange, limit bodyLimit, size int64) *wire.Error {
-	if limit.fromPlan {
-		r.limiter.BodyOver(ex.cluster)
-	}
-	return limit.refuse(size)
 }
 
 func overloaded(detail string) *wire.Error {
@@ -251,7 +242,7 @@ func (r *bodyReader) fill(ctx *fasthttp.RequestCtx, c *clientConn, buf *capacity
 		err := readMore(buf, stream)
 		size = int64(len(buf.Bytes))
 		if size > limit.bytes {
-			return r.refuseBody(ex, limit, size)
+			return limit.refuse(size)
 		}
 		if err == nil {
 			continue
@@ -316,7 +307,7 @@ func (r *bodyReader) inflate(ex *exchange, compressed *capacity.Buffer) (*capaci
 		err = readMore(buf, z)
 		if size := int64(len(buf.Bytes)); size > limit.bytes {
 			buf.Release()
-			return nil, r.refuseBody(ex, limit, size)
+			return nil, limit.refuse(size)
 		}
 	}
 	if err != io.EOF {

@@ -38,6 +38,8 @@ func pushWithDelay(t *testing.T, limiters []*Limiter, c *plans.Cluster, consume 
 			}
 			if err == nil {
 				admitted = append(admitted, i)
+			} else {
+				g.CountRefusal(c, err, now)
 			}
 			if _, err := send(g, c, &Request{Cost: wire.CostDelivery, Fingerprint: 2}, Outcome{Delivered: n * int(flag(consume))}, now); err != nil {
 				t.Errorf("a pop queues behind pushes: %v", err)

@@ -111,7 +111,7 @@ func (g *Limiter) CheckRequestRate(c *plans.Cluster, key *plans.Key, cost wire.C
 }
 
 // Admit checks a request against every limit, and charges all of them or none. It returns an Admission or the first
-// refusal; order.go lists the limits and their errors.
+// refusal; order.go lists the limits and their errors. It counts no refusal, since the caller may try again: see CountRefusal.
 //
 // It may wait for Redis. Call EnsureLoaded first for a push or a configure, and see Recount for a refusal on counts.
 func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
@@ -157,6 +157,7 @@ func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Rep
 	}
 	adm := &Admission{ledger: l, cluster: d.c, heapIndex: noSlot}
 	d.commit(adm)
+	d.countAdmitted()
 	if w := l.acc.waitlist; w != nil {
 		w.Use(waitlist.Usage{Pushed: float64(adm.taken[limitMessages])}, d.t)
 		if !d.req.keyOnly { // the rest of the request still needs its place

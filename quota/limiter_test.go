@@ -259,7 +259,7 @@ func TestMetrics(t *testing.T) {
 	c := clusterWith(limits(requestRate(10, 2), messageRate(10, 20)))
 	admit(t, g, c, waitingPop(start), start)
 	g.Settle(admit(t, g, c, waitingPop(start), start), Outcome{}, start)
-	refused(t, g, c, pop(), start, wire.RateLimited, plans.LimitRequests)
+	g.CountRefusal(c, refused(t, g, c, pop(), start, wire.RateLimited, plans.LimitRequests), start)
 	want := `
 # HELP queengate_quota_clusters Clusters with a ledger in memory.
 # TYPE queengate_quota_clusters gauge

@@ -22,7 +22,7 @@ func (g *Limiter) DelayRefusal(c *plans.Cluster, cost int64, longest time.Durati
 	delay := min(longest, l.acc.refusals.Charge(cost, fair.RefusalRate+perSecond, now))
 	l.mu.Unlock()
 	if delay > 0 {
-		g.countOver(c, limitRefusals, now)
+		g.shard(c.ID).countOver(c.ID, limitRefusals, plans.Enforce, now)
 	}
 	return delay
 }

@@ -4,14 +4,15 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
 )
 
-func TestBrokerRefusalsAreCountedAcrossTheFleet(t *testing.T) {
+func TestRefusalsAreCountedAcrossTheFleet(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t)
 	c := clusterWith(limits(messageRate(1, 10)))
 	for _, d := range plans.Definitions() {
-		a.BrokerRefused(c, d.Name)
+		a.CountRefusal(c, &wire.Error{Limit: &wire.Limit{Name: d.Name}}, start)
 	}
 	a.fleet().flushRefusals()
 	heard(a)

@@ -20,8 +20,10 @@ func TestStatusCoversTheFleet(t *testing.T) {
 		serving.Settle(admit(t, serving, c, push(7, Pair{"q", "1"}, Pair{"q", "2"}), start), stored, start)
 		admit(t, serving, c, waitingPop(start.Add(time.Minute)), start)
 		later := start.Add(time.Second)
-		refused(t, serving, c, push(5), start, wire.RateLimited, plans.LimitMessages)
-		refused(t, serving, c, push(5), later, wire.RateLimited, plans.LimitMessages)
+		for _, at := range []time.Time{start, later} {
+			serving.CountRefusal(c, refused(t, serving, c, push(5), at, wire.RateLimited, plans.LimitMessages), at)
+		}
+		refused(t, serving, c, push(5), later, wire.RateLimited, plans.LimitMessages) // its caller does not send this one
 		if serving.fleet() != nil {
 			serving.fleet().flushRefusals()
 			heard(serving)

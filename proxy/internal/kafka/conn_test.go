@@ -63,6 +63,8 @@ func (s *scripted) LocalAddr() net.Addr                                { return 
 func (s *scripted) SetReadDeadline(time.Time) error                    { return nil }
 func (s *scripted) Peer() edge.Client                                  { return s.peer }
 func (s *scripted) LingerOnClose()                                     {}
+func (s *scripted) DropRefusal()                                       {}
+func (s *scripted) MayKeepBody() bool                                  { return true }
 func (s *scripted) Unread() int                                        { return 0 }
 func (s *scripted) Finish()                                            { s.ctx.Response.Reset() }
 func (s *scripted) BodyDeadline(start time.Time, _, _ int64) time.Time { return start }

@@ -35,6 +35,9 @@ type Session interface {
 	// Do runs a call. The response is valid until the next call or Finish. debt is how long the rate that the call has
 	// overdrawn will refuse others.
 	Do(*Call) (_ *fasthttp.Response, debt time.Duration)
+	// DropRefusal says that the client will not get the last call's refusal, because the call is repeated or the client has gone.
+	// Otherwise the refusal is counted with the next call or write.
+	DropRefusal()
 	// Finish releases the last response.
 	Finish()
 
@@ -54,6 +57,8 @@ type Session interface {
 	PayloadLimit() int64
 	// NewBuffer returns memory from the cluster's share of the body budget, or nil if that is used up.
 	NewBuffer(size int) *capacity.Buffer
+	// MayKeepBody reports whether that budget has room for a body to stay in memory while its request waits.
+	MayKeepBody() bool
 	// BodyDeadline returns when the next bytes of a request must arrive.
 	BodyDeadline(start time.Time, size, read int64) time.Time
 	// InTurn runs work when it is the cluster's turn to use the processor, and reports whether it did.

@@ -152,6 +152,7 @@ func (c *conn) storeUnacked(batches []*batch) {
 		if len(batches) == 0 || c.ending != nil || c.gatewayDrains() || time.Now().After(giveUp) {
 			return
 		}
+		c.session.DropRefusal()
 	}
 }
 
@@ -159,6 +160,7 @@ func (c *conn) storeUnacked(batches []*batch) {
 func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _ *refusal) {
 	debt, r := c.store(batches, deadline)
 	if len(batches) > 1 && r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
+		c.session.DropRefusal()
 		debt, batches, r = c.storeSeparately(batches, deadline)
 	}
 	if r == nil {
@@ -206,18 +208,20 @@ func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, 
 	}
 }
 
-// attempt sends batches in one push, and sets their results unless it is refused. See quota.Request for overdue.
-func (c *conn) attempt(batches []*batch, maxDelay time.Duration, overdue bool) (debt time.Duration, _ *refusal) {
-	e := encoder{session: c.session}
-	defer func() { e.body.Release() }()
+// attempt sends batches in one push, and sets their results unless it is refused. It reuses the body that e has from an earlier
+// attempt. See quota.Request for overdue.
+func (c *conn) attempt(e *encoder, batches []*batch, maxDelay time.Duration, overdue bool) (debt time.Duration, _ *refusal) {
 	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: maxDelay, Unacked: c.unacked}
 	call.Prepare = func(limit int) *wire.Error {
-		err := e.encode(batches, limit)
-		if err == nil {
-			call.Body, call.Cost = e.body.Bytes, e.cost
-			call.Cost.Overdue = overdue
+		if e.body == nil || len(e.body.Bytes) > limit {
+			e.release()
+			if err := e.encode(batches, limit); err != nil {
+				return err
+			}
 		}
-		return err
+		call.Body, call.Cost = e.body.Bytes, e.cost
+		call.Cost.Overdue = overdue
+		return nil
 	}
 	resp, debt := c.session.Do(call)
 	if r := c.check(resp); r != nil {
@@ -292,6 +296,11 @@ func (e *encoder) encode(batches []*batch, limit int) (err *wire.Error) {
 		return &wire.Error{Code: wire.GatewayOverloaded, Detail: "too many of the cluster's large or compressed batches are waiting"}
 	}
 	return err
+}
+
+func (e *encoder) release() {
+	e.body.Release()
+	e.body = nil
 }
 
 func (e *encoder) write(p []byte) *wire.Error { return appendWithin(e.body, p, e.limit) }

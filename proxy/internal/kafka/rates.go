@@ -15,18 +15,23 @@ const longPipeline = 16
 // attemptAtRate sends batches when the rate admits them. If their client would time out before that, it sends them anyway and
 // charges them afterwards, because some producers resend failed requests out of order. Beyond the overdraft, the rate refuses them.
 func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
+	e := encoder{session: c.session}
+	defer e.release()
 	if c.unacked { // nobody waits for a response
-		return c.attempt(batches, time.Until(deadline), false)
+		return c.attempt(&e, batches, time.Until(deadline), false)
 	}
 	due := c.due(deadline)
-	debt, r = c.attempt(batches, time.Until(due), false)
+	debt, r = c.attempt(&e, batches, time.Until(due), false)
 	if !r.limited() {
 		return debt, r
+	}
+	if !c.session.MayKeepBody() {
+		e.release()
 	}
 	if !c.wait(min(r.RetryAfter, time.Until(due))) {
 		return 0, r
 	}
-	debt, r = c.attempt(batches, 0, true)
+	debt, r = c.attempt(&e, batches, 0, true)
 	switch {
 	case !r.limited():
 		return debt, r
@@ -36,7 +41,8 @@ func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Du
 			r.Error = wire.Errorf(wire.QuotaExceeded, "%s, and so is its overdraft; send records more slowly", r.Text())
 		}
 	case time.Now().Before(deadline):
-		return c.attempt(batches, time.Until(deadline), false)
+		c.session.DropRefusal()
+		return c.attempt(&e, batches, time.Until(deadline), false)
 	}
 	return 0, r
 }

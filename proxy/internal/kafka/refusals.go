@@ -99,11 +99,15 @@ func (c *conn) awaitRecovery(r *refusal, deadline time.Time) bool {
 	return c.wait(outagePause)
 }
 
-// wait pauses, and reports whether the request may then be tried again.
+// wait pauses after a refusal, and reports whether the call may then be tried again.
 func (c *conn) wait(d time.Duration) bool {
 	c.pause(d)
 	c.endIfClientGone()
-	return c.ending == nil && !c.gatewayDrains()
+	again := c.ending == nil && !c.gatewayDrains()
+	if again || c.ending == io.EOF {
+		c.session.DropRefusal()
+	}
+	return again
 }
 
 // endIfClientGone ends the connection of a client that has hung up, with the requests that are still unread. The client sends them
