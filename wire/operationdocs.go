@@ -96,6 +96,7 @@ var operationDocs = map[Op]operationDoc{
 	OpGetGroup:          {"guides/incidents", "", "Returns the group's position and lag in the partitions of each queue that it reads."},
 	OpSetSubscription:   {"guides/consume", "", "Sets the time from which the group reads partitions that it has not read yet. It moves no cursor; a seek does that."},
 	OpSeekQueue:         {"guides/consume", "", "Makes the group continue from a time, or from the end with `toEnd`. Its leases on the queue end, and the counts of failures and deliveries restart."},
+	OpPreviewSeek:       {"guides/consume", "not_found", "Takes `timestamp` or `toEnd`. It reads at most 2,000 partitions."},
 	OpSeekPartition:     {"guides/consume", "", "Works like a seek of the queue, but only in the partition with this name."},
 	OpDeleteGroup:       {"guides/consume", "", "Removes the group's cursors from all queues, so that its next pop starts anew. It also succeeds if the group does not exist."},
 	OpDeleteGroupQueue:  {"guides/consume", "", "Removes the group's cursors from this queue, and leaves its other queues alone."},

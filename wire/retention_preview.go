@@ -5,6 +5,9 @@ type RetentionPreview struct {
 	Messages   int64 `json:"messages"`
 	Unfinished int64 `json:"unfinished"` // those of them that some group has not completed, or all if there is no group
 	Partial    bool  `json:"partial"`    // the counts are lower bounds, because too many partitions have old messages
+
+	// CeilingSeconds is the retention that the plan would add, which the counts include; 0 if it adds none.
+	CeilingSeconds int `json:"ceilingSeconds,omitzero"`
 }
 
 // QueueStorage says why a queue's messages are still stored. CompletedBytes and HeldBy are estimated from the average

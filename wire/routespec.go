@@ -23,6 +23,7 @@ var routeTable = slices.Concat(
 	timerRoutes,
 	scheduleRoutes,
 	retentionPreviewRoutes,
+	seekPreviewRoutes,
 	diagnosisRoutes,
 	jobListRoutes,
 	workerRoutes,

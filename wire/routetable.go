@@ -151,6 +151,7 @@ const (
 	OpBlockedOptions
 	OpReleaseLostPops
 	OpListQueueOptions
+	OpPreviewSeek
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

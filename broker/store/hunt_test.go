@@ -30,7 +30,7 @@ var readers = strings.Fields(`
 	EphemeralQueues Fences Inventory
 	EachJobRange Jobs QueueGroups RemovedReplays
 	FindLeases SearchLeases TaggedLeases
-	PreviewRetention PurgeDelays QueueStorage IdlePartitions UnorderedObstacle
+	PreviewRetention PreviewSeek PurgeDelays QueueStorage IdlePartitions UnorderedObstacle
 	FindKafkaOffsets KafkaCommits KafkaGroup KafkaGroups KafkaTopics
 	KVNamespaces TenantsWithExpiredKV
 	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth

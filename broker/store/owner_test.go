@@ -150,6 +150,9 @@ var tenantProbes = []ownerProbe{
 	{previewRetention, func(c *caller) bool {
 		return noError(c.store.PreviewRetention(c.ctx, &c.q, wire.QueueOptions{RetentionEnabled: true, RetentionSeconds: 1})).Messages > 0
 	}},
+	{previewSeek, func(c *caller) bool {
+		return noError(c.store.PreviewSeek(c.ctx, &c.q, "free", "", wire.Seek{ToEnd: true})).Partitions > 0
+	}},
 	{sqlPending, func(c *caller) bool { return noError(allPending(c.ctx, c.store, &c.q, "free", 0)) != nil }},
 	{sqlPendingIn, func(c *caller) bool { return noError(allPendingIn(c.ctx, c.store, &c.q, "free")) != nil }},
 	{sqlPendingOf, func(c *caller) bool {

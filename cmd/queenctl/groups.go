@@ -74,10 +74,14 @@ func (a *app) seekCommand() *cobra.Command {
 			if err := requireGroup(ctx, c, name, queue); err != nil {
 				return err
 			}
-			if err := a.confirm(fmt.Sprintf("move group %s on %s to %s and end its leases", name, queue, to), name); err != nil {
+			position.End = to.text == "end"
+			action := fmt.Sprintf("move group %s on %s to %s and end its leases", name, queue, to)
+			if preview, err := c.PreviewSeek(ctx, name, queue, partition, position); err == nil { // the seek reports any error that matters
+				action += describeSeek(preview)
+			}
+			if err := a.confirm(action, name); err != nil {
 				return err
 			}
-			position.End = to.text == "end"
 			if err := c.Seek(ctx, name, queue, partition, position); err != nil {
 				return err
 			}
@@ -87,6 +91,18 @@ func (a *app) seekCommand() *cobra.Command {
 	cmd.Flags().StringVarP(&partition, "partition", "p", "", "move only the partition with this `name`")
 	must(cmd.MarkFlagRequired("to"))
 	return cmd
+}
+
+func describeSeek(p wire.SeekPreview) string {
+	switch {
+	case p.Future:
+		return "; that time is in the future, so the group skips what is stored and receives what is pushed from now on"
+	case p.Partial && p.Backlog > 0:
+		return ", which leaves a backlog of at least " + count(p.Backlog, "message")
+	case p.Partial:
+		return ""
+	}
+	return ", which leaves a backlog of " + count(p.Backlog, "message")
 }
 
 func (a *app) deleteGroup(ctx context.Context, c *client.Client, args []string) error {

@@ -218,6 +218,7 @@ func TestGroups(t *testing.T) {
 		to  string
 		lag int64
 	}{{"start", 5}, {"end", 0}, {"1h", 5}} {
+		c.fails(fmt.Sprintf("leaves a backlog of %d message", step.lag), "groups", "seek", "billing", "orders", "--to", step.to)
 		c.ok("groups", "seek", "billing", "orders", "--to", step.to, "--yes")
 		if groups := decode[[]client.Group](c, "groups", "list", "orders"); len(groups) != 1 || groups[0].Lag != step.lag {
 			t.Errorf("after a seek to %s: %+v, want a lag of %d", step.to, groups, step.lag)

@@ -336,6 +336,7 @@ func (d *document) talk(tenant uuid.UUID) {
 	get("/api/v1/resources/queues?namespace=shop&task=bill&limit=10&offset=0", "/api/v1/resources/queues/orders", "/api/v1/resources/queues/orders/depth?group=g",
 		"/api/v1/resources/queues/orders/retention-preview?retentionEnabled=true&retentionSeconds=60", "/api/v1/resources/queues/orders/storage",
 		"/api/v1/resources/queues/orders/blocked-options", "/api/v1/resources/queue-options?after=a&limit=1",
+		"/api/v1/consumer-groups/g/queues/orders/seek-preview?timestamp=2026-01-01T00:00:00Z&partition=p",
 		"/api/v1/resources/overview", "/api/v1/resources/namespaces", "/api/v1/resources/tasks", "/api/v1/resources/partitions?queue=orders&limit=10",
 		"/api/v1/consumer-groups", "/api/v1/consumer-groups/lagging?minLagSeconds=0", "/api/v1/consumer-groups/g",
 		"/api/v1/status/queues?limit=10", "/api/v1/status/queues/orders", "/api/v1/status/analytics?interval=minute",

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
-import { mapQuery, useSizedQuery } from '../../api/query';
+import { mapQuery, useQuery, useSizedQuery } from '../../api/query';
 import { groupLabel, groupName, listedPartitions, type Cursor, type Group } from '../../api/queues';
 import { can } from '../../api/session';
 import { ago, count, duration, plural, sum } from '../../lib/format';
@@ -9,7 +9,7 @@ import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
 import { Confirm, ConfirmButton, Opens, type Names } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
-import { Input, Select, type Values } from '../../ui/form';
+import { Input, Select } from '../../ui/form';
 import { Card, CardPage, Page, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable, Table, type Column } from '../../ui/table';
 import { Badge, Status, Time } from '../../ui/values';
@@ -199,7 +199,8 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
             actions((c) => (
               <Opens label="Seek" needs="admin">
                 <Seek
-                  url={url + path`/partitions/${c.partition}`}
+                  url={url}
+                  partition={c.partition}
                   target={nameFilter({ queue, consumerGroup: group, partition: c.partition })}
                   cursors={[c]}
                 />
@@ -214,30 +215,81 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
 
 const effects: Record<string, string> = {
   time: 'The group skips earlier messages and receives all later ones, even those it has processed.',
+  future:
+    'This time is in the future. The group skips what is stored, and receives every message that is pushed from now on.',
   start: 'The group receives every stored message again.',
   end: 'The group skips every message it has not read yet.',
 };
 
-function Seek({ url, target: names, cursors }: { url: string; target: Names; cursors: Cursor[] }) {
+interface SeekPreview {
+  backlog: number;
+  partial: boolean;
+  future: boolean;
+}
+
+interface SeekProps {
+  /** Of the group on its queue. */
+  url: string;
+  partition?: string;
+  target: Names;
+  cursors: Cursor[];
+}
+
+const beforeAnyMessage = '2000-01-01T00:00:00Z';
+
+function describeSeek({ backlog, partial }: SeekPreview, cursors: Cursor[]) {
+  const now = count(sum(cursors, (c) => c.offsetLag));
+  const nowAtLeast = cursors.length === listedPartitions ? 'at least ' : '';
+  return `A backlog of ${partial ? 'at least ' : ''}${plural(backlog, 'job')} afterwards (now ${nowAtLeast}${now})`;
+}
+
+function Seek({ url, partition, target: names, cursors }: SeekProps) {
   const [target, setTarget] = useState('time');
-  async function seek(values: Values) {
-    const body =
-      target === 'end' ? { toEnd: true } : { timestamp: values.optional('timestamp') ?? '2000-01-01T00:00:00Z' };
-    const result = await api.post<{ partitionsUpdated?: number; updated?: boolean }>(`${url}/seek`, body);
+  const [typedTime, setTypedTime] = useState('');
+  const timestamp = target === 'start' ? beforeAnyMessage : typedTime;
+  const position = target === 'end' ? { toEnd: 'true' } : timestamp && { timestamp };
+  const preview = useQuery<SeekPreview>(position ? withQuery(`${url}/seek-preview`, { ...position, partition }) : null);
+  const future = preview.data?.future;
+  async function seek() {
+    const body = target === 'end' || future ? { toEnd: true } : { timestamp };
+    const moved = partition === undefined ? url : url + path`/partitions/${partition}`;
+    const result = await api.post<{ partitionsUpdated?: number; updated?: boolean }>(`${moved}/seek`, body);
     return `Position moved in ${plural(result.partitionsUpdated ?? Number(result.updated), 'partition')}`;
   }
   return (
-    <Confirm title="Seek" target={names} count={describe(cursors)} onSubmit={seek}>
+    <Confirm
+      title="Seek"
+      target={names}
+      count={position ? mapQuery(preview, (p) => describeSeek(p, cursors)) : 'Depends on the time'}
+      onSubmit={seek}
+    >
       <Select
         name="target"
         label="Move to"
         options={{ time: 'A point in time', start: 'The oldest message', end: 'The end' }}
-        onChange={setTarget}
+        onChange={(chosen) => {
+          setTarget(chosen);
+          setTypedTime('');
+        }}
       />
       {target === 'time' && (
-        <Input name="timestamp" label="Time" type="datetime-local" step={1} required hint="In your local time zone." />
+        <Input
+          name="timestamp"
+          label="Time"
+          type="datetime-local"
+          step={1}
+          required
+          hint="In your local time zone."
+          onInput={(e) => setTypedTime(toInstant(e.currentTarget.value))}
+        />
       )}
-      <Notice tone="warn">{effects[target]}</Notice>
+      <Notice tone="warn">{effects[future ? 'future' : target]}</Notice>
     </Confirm>
   );
+}
+
+/** Converts the value of a datetime-local field, and returns '' for an incomplete one. */
+function toInstant(local: string) {
+  const time = new Date(local);
+  return Number.isNaN(time.getTime()) ? '' : time.toISOString();
 }
