@@ -43,9 +43,9 @@ func applyTopicChange(q *Queue, c kafkawire.TopicChange, created bool, unbounded
 	return unbounded.apply(q.Name, o)
 }
 
-// limitRetention applies the plan to options that a configure has set, or refuses them. The plan never shortens a topic that
+// LimitRetention applies the plan to options that a configure has set, or refuses them. The plan never shortens a topic that
 // keeps every record.
-func (c *Caps) limitRetention(q *Queue) error {
+func (c *Caps) LimitRetention(q *Queue) error {
 	o := &q.Options
 	if o.CleanupPolicy != kafkawire.Compact {
 		return c.Unbounded.apply(q.Name, o)

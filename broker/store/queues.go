@@ -126,7 +126,10 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 		if !req.NamesRetention() && stored.CleanupPolicy == "" {
 			caps.applyDefaultRetention(&q.Options, &stored, created > 0)
 		}
-		if err := caps.limitRetention(q); err != nil {
+		if created == 0 && req.Mode != wire.ConfigureReplace {
+			caps.Unbounded = caps.Unbounded.ForMerge(req.NamesRetention())
+		}
+		if err := caps.LimitRetention(q); err != nil {
 			return err
 		}
 		if err := wire.CheckExpect(req.Expect, current, q.Version(), "queue"); err != nil {

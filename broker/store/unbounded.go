@@ -35,6 +35,15 @@ func (u Unbounded) apply(queue string, o *wire.QueueOptions) error {
 	return nil
 }
 
+// ForMerge returns the policy for a change to some options of an existing queue. Only a change that names retention gets the
+// ceiling, so that editing another option never starts to delete messages.
+func (u Unbounded) ForMerge(namesRetention bool) Unbounded {
+	if namesRetention || u.Refuse {
+		return u
+	}
+	return Unbounded{}
+}
+
 // checkResumed refuses to switch on a stored retention above the ceiling. A gateway sees only the periods that a request names.
 func (u Unbounded) checkResumed(o, stored *wire.QueueOptions) error {
 	resumed := o.RetentionEnabled && !stored.RetentionEnabled && o.RetentionSeconds == stored.RetentionSeconds

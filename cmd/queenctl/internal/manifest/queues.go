@@ -53,7 +53,7 @@ func (d *differ) diffQueue(
 	if change == nil {
 		return nil
 	}
-	after, err := d.predictOptions(e, before, changed, t)
+	after, err := d.predictOptions(e, before, change.New, changed, t)
 	if err = cmp.Or(err, refusal); err == nil && !t.isNew {
 		err = checkBlockedOptions(ctx, api, e, changed)
 	}
@@ -96,7 +96,7 @@ func (d *differ) compareQueue(e *entry, before wire.QueueOptions, current values
 }
 
 // predictOptions returns the options that the broker would store, or the reason why the gateway or broker would refuse them.
-func (d *differ) predictOptions(e *entry, before wire.QueueOptions, changed values, t terms) (wire.QueueOptions, error) {
+func (d *differ) predictOptions(e *entry, before wire.QueueOptions, isNew bool, changed values, t terms) (wire.QueueOptions, error) {
 	request, err := scanOptions(changed)
 	if err != nil {
 		return before, e.wrap("", err)
@@ -115,7 +115,7 @@ func (d *differ) predictOptions(e *entry, before wire.QueueOptions, changed valu
 	if err := checkUnadjusted(e, o, "the option's range"); err != nil {
 		return o, err
 	}
-	o, field, err := t.limitRetention(&request, o)
+	o, field, err := t.limitRetention(&request, o, isNew)
 	if err != nil {
 		err = e.errorf(field, "%w", err)
 	} else {
@@ -137,7 +137,8 @@ func checkUnadjusted(e *entry, stored wire.QueueOptions, cause string) error {
 }
 
 // limitRetention returns a request's result o as the plan adjusts it, or the reason and field for which the plan refuses it.
-func (t terms) limitRetention(request *wire.ConfigureRequest, o wire.QueueOptions) (_ wire.QueueOptions, field string, _ error) {
+func (t terms) limitRetention(request *wire.ConfigureRequest, o wire.QueueOptions, isNew bool,
+) (_ wire.QueueOptions, field string, _ error) {
 	most := t.enforced("max_retention_seconds", "retention")
 	if most == nil {
 		return o, "", nil
@@ -148,7 +149,7 @@ func (t terms) limitRetention(request *wire.ConfigureRequest, o wire.QueueOption
 	case o.RetentionEnabled && o.RetentionSeconds > 0, o.CleanupPolicy == "compact", *most == 0: // a limit of 0 is no ceiling
 	case t.unbounded == "refuse":
 		return o, "retentionSeconds", fmt.Errorf("the plan requires one, of at most %s", ceiling)
-	case t.unbounded == "ceiling":
+	case t.unbounded == "ceiling" && (isNew || request.NamesRetention()):
 		if !o.RetentionEnabled {
 			o.CompletedRetentionSeconds = 0
 		}
@@ -223,7 +224,11 @@ func assessQueue(ctx context.Context, api *client.Client, change *Change, before
 	if stricter == nil {
 		return
 	}
-	p, err := api.PreviewRetention(ctx, change.Name, sdkOptions(queueValues(after)))
+	options := sdkOptions(queueValues(after))
+	if after.RetentionSeconds == before.RetentionSeconds && after.CompletedRetentionSeconds == before.CompletedRetentionSeconds {
+		options.Retention, options.CompletedRetention = nil, nil // naming them would add the plan's ceiling
+	}
+	p, err := api.PreviewRetention(ctx, change.Name, options)
 	effect := fmt.Sprintf("%d at once, %d of them unfinished", p.Messages, p.Unfinished)
 	if err != nil {
 		effect = "cannot count them: " + err.Error()

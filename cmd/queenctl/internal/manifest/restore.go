@@ -58,7 +58,7 @@ func (t terms) exceededBy(queues map[string]wire.QueueOptions, schedules int) bo
 	}
 	for _, o := range queues {
 		request, _ := scanOptions(queueValues(o)) // the server has accepted them
-		if after, _, err := t.limitRetention(&request, o); err != nil || after != o {
+		if after, _, err := t.limitRetention(&request, o, true); err != nil || after != o {
 			return true
 		}
 	}

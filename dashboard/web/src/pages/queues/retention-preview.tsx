@@ -1,13 +1,14 @@
 import { api } from '../../api/client';
 import { path, toApiError } from '../../api/http';
 import type { QueueDetail, QueueOptions } from '../../api/queues';
-import { count, plural } from '../../lib/format';
+import { count, duration, plural } from '../../lib/format';
 import { Notice } from '../../ui/feedback';
 
 interface Preview {
   messages: number;
   unfinished: number;
   partial: boolean;
+  ceilingSeconds?: number;
 }
 
 /** Completes changed options so that a retention period among them takes effect, and no period that is switched off does. */
@@ -33,10 +34,10 @@ export async function previewRetention(queue: string, changed: Partial<QueueOpti
     );
     return { count: 'Unknown', warning };
   }
-  const { messages, unfinished, partial } = preview;
+  const { messages, unfinished, partial, ceilingSeconds } = preview;
   const atLeast = partial ? 'at least ' : '';
   const stored = atLeast + plural(messages, 'stored message');
-  const warning =
+  const deleted =
     messages || partial ? (
       <Notice tone={unfinished ? 'bad' : 'warn'}>
         Saving permanently deletes <strong>{stored}</strong>.{' '}
@@ -45,5 +46,15 @@ export async function previewRetention(queue: string, changed: Partial<QueueOpti
     ) : (
       <Notice>No stored message would be deleted now.</Notice>
     );
+  const warning = (
+    <>
+      {deleted}
+      {!!ceilingSeconds && (
+        <Notice tone="warn">
+          Your plan also sets the retention to {duration(ceilingSeconds)}. Older messages are deleted, read or not.
+        </Notice>
+      )}
+    </>
+  );
   return { count: stored, warning };
 }
