@@ -39,6 +39,7 @@ func kafkaRequestsInFlightAreStoredInTime(k *kafkaCluster) {
 		k.Error("the requests waited one after the other, beyond their timeout")
 	}
 	k.awaitUsage(requests*records, 0)
+	k.wantRefusals(0) // the attempts before an overdraft were never sent
 }
 
 func kafkaPythonRetriesOnlyASingleRequestBeyondTheOverdraft(k *kafkaCluster) {
@@ -65,5 +66,14 @@ func kafkaPythonRetriesOnlyASingleRequestBeyondTheOverdraft(k *kafkaCluster) {
 				k.Errorf("the message is %q", *refused.ErrorMessage)
 			}
 		}
+	}
+	k.wantRefusals(3) // one for each response, although each request was tried two or three times
+}
+
+// wantRefusals checks the count beside the message rate.
+func (k *kafkaCluster) wantRefusals(want int64) {
+	k.Helper()
+	if got := k.c.asOperator(k.T).limitLevel(k.c.slug, "msgs").Refused; got != want {
+		k.Errorf("%d refusals are counted, want %d", got, want)
 	}
 }

@@ -150,3 +150,29 @@ func TestHTTPSWithTheLocalCA(t *testing.T) {
 		t.Errorf("got %d, %v", resp.StatusCode, err)
 	}
 }
+
+// The limiter refuses each push after a deletion, until the gateway has measured the storage or counted the queues again.
+func TestARefusalIsCountedOnlyWhenItIsSent(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	for name, limits := range map[string]m{"storage": {"max_retained_bytes": 1 << 20}, "queues": {"max_queues": 1}} {
+		_, slug, queues := op.newLimitedTenant(limits)
+		var sent int64
+		push := func(queue string) bool {
+			r := queues.do("POST /api/v1/push", m{"items": []m{{"queue": queue, "payload": strings.Repeat("x", 700<<10)}}})
+			if r.status != http.StatusCreated {
+				sent++
+			}
+			return r.status == http.StatusCreated
+		}
+		for range 3 {
+			testkit.Eventually(t, testkit.Patience, "a push to pass", func() bool { return push("q") })
+			queues.want(200, "DELETE /api/v1/resources/queues/q", nil)
+		}
+		testkit.Eventually(t, testkit.Patience, "a push to be refused", func() bool { return !push(uniqueSlug()) })
+		if counted := op.limitLevel(slug, name).Refused; counted != sent {
+			t.Errorf("%s: %d refusals were sent, and %d are counted", name, sent, counted)
+		}
+	}
+}
