@@ -47,7 +47,6 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       const price = { Currency: 'eur', 'Included messages': '10', 'Price per million messages': '50000' };
       await operator.submit('Review changes', { ...price, 'Monthly fee': '19,90', 'Self-service': true });
       await operator.expectError('"19,90" is not an amount');
-      await operator.click('Cancel');
       await operator.submit('Review changes', { 'Monthly fee': '19.9' });
       await expect(operator.row('Monthly fee')).toContainText('19.9');
       await operator.save('Save plan');

@@ -220,7 +220,6 @@ test('the plan form names contradicting limits by their labels', async ({ operat
   await server.admin('POST', '/plans', { code: tenant.slug });
   await ui.open('admin/plans/detail', { id: tenant.slug });
   await ui.submit('Review changes', contradiction);
-  await ui.click('Save plan');
-  await expect(ui.dialog.getByRole('alert').last()).toContainText(error);
-  await expect(ui.dialog).not.toContainText('max_batch_items');
+  await ui.expectError(error);
+  await expect(ui.field('Batch size')).toBeFocused();
 });

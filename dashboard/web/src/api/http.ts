@@ -74,6 +74,16 @@ const ages = new WeakMap<object, number>();
 /** How many seconds old a result of `send` was when it arrived. The server reuses the statistics of large clusters. */
 export const ageOf = (result: unknown) => (result instanceof Object && ages.get(result)) || 0;
 
+let clockOffsetMs = 0;
+
+/** The time on the server, as of the last response that had one. */
+export const serverNow = () => Date.now() + clockOffsetMs;
+
+function readClock({ headers }: Response) {
+  const offset = Date.parse(headers.get('Date') ?? '') + 500 - Date.now(); // the header has whole seconds
+  if (!isNaN(offset)) clockOffsetMs = Math.abs(offset) > 2000 ? offset : 0;
+}
+
 export async function send<T>(method: string, url: string, { body, headers, signal }: Options = {}): Promise<T> {
   // Browsers resolve dot segments, even escaped ones, which would address a different resource.
   if (/^[^?]*\/\.\.?(?:[/?]|$)/.test(url))
@@ -84,13 +94,14 @@ export async function send<T>(method: string, url: string, { body, headers, sign
       method,
       headers: {
         ...(body !== undefined && { 'Content-Type': 'application/json' }),
-        // Without this, the server only warns of a guessable password.
-        ...(url.startsWith('/auth/') && { Prefer: 'handling=strict' }),
+        // Without this, the server only warns of a guessable password, or of a setting that has no effect.
+        ...(/^\/(auth|api\/console|api\/admin)\//.test(url) && { Prefer: 'handling=strict' }),
         ...headers,
       },
       body: typeof body === 'object' ? JSON.stringify(body) : body,
       signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]),
     });
+    readClock(response);
     text = await response.text();
   } catch {
     const advice = method === 'GET' ? '' : ' The change may have been made; check before you try again.';

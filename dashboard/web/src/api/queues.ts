@@ -81,6 +81,8 @@ export interface Delivery {
   retryAt: string | null;
   suspect?: boolean;
   leaseExpiresAt: string | null;
+  /** The group is paused on the queue. */
+  paused?: boolean;
   /** The group has completed all earlier messages. */
   next: boolean;
 }

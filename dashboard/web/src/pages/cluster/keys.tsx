@@ -1,4 +1,5 @@
 import { KeyRound } from 'lucide-preact';
+import type { RenderableProps } from 'preact';
 import { api } from '../../api/client';
 import type { ApiKey, Key, KeyCreator, Limits } from '../../api/control';
 import { keyLimits, limitField, showLimit } from '../../api/limits';
@@ -11,7 +12,7 @@ import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
 import { Badge, Badges, Code, Status, Time, TimeNote } from '../../ui/values';
-import { describeRestriction, readRestriction, RestrictionFields } from './restrictions';
+import { allowsNoQueue, describeRestriction, readRestriction, RestrictionFields } from './restrictions';
 import { readScopes, ScopeFields, type Preset } from './scopes';
 import { firstCommand } from './snippets';
 
@@ -60,11 +61,12 @@ export const Revoke = ({ url, of: key }: { url: string; of: Key }) => (
   </ConfirmButton>
 );
 
-export function Secret({ secret, command }: { secret: string; command: string }) {
+export function Secret({ secret, command, children }: RenderableProps<{ secret: string; command: string }>) {
   return (
     <Dialog title="Your new key" wide>
       <Notice tone="warn">Copy the key now. You cannot look it up later.</Notice>
       <Code label="Key" text={secret} />
+      {children}
       <h3>Try it</h3>
       <p>This command checks that the key works. It leaves your applications' queues as they are.</p>
       <Code label="Command" text={command} />
@@ -73,13 +75,16 @@ export function Secret({ secret, command }: { secret: string; command: string })
 }
 
 const reveal = ({ key = '', scopes, only }: ApiKey) => (
-  <Secret secret={key} command={firstCommand(key, scopes, only)} />
+  <Secret secret={key} command={firstCommand(key, scopes, only)}>
+    {allowsNoQueue(only) && <Notice>This key can use no queue, only its KV namespaces.</Notice>}
+  </Secret>
 );
 
 function restrictions(key: ApiKey) {
   const rates = keyLimits.filter((l) => l.name && typeof key.limits[l.field] === 'number');
   const lines = [
     ...describeRestriction(key.only),
+    ...(allowsNoQueue(key.only) ? ['No queues'] : []),
     ...key.allowed_cidrs,
     ...rates.map((l) => `${l.label} ${showLimit(l, key.limits[l.field])}`),
   ];

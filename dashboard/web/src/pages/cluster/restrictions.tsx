@@ -12,6 +12,8 @@ const lists = [
 export const describeRestriction = (only: Restriction = {}) =>
   lists.flatMap(({ name, label }) => (only[name]?.length ? [`${label} ${showNames(only[name])}`] : []));
 
+export const allowsNoQueue = (only?: Restriction) => !!only && !only.produce?.length && !only.consume?.length;
+
 export function RestrictionFields({ initial = {} }: { initial?: Restriction }) {
   return (
     <div class="stack">

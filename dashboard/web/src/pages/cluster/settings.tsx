@@ -1,5 +1,7 @@
 import { useQuery } from '../../api/query';
 import { patchShown } from '../../api/save';
+import { session } from '../../api/session';
+import { useStore } from '../../lib/store';
 import { FormButton } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
 import { TextArea, type Values } from '../../ui/form';
@@ -10,6 +12,7 @@ import { Issuers } from './issuers';
 const url = '/api/console/settings';
 
 export function ClusterSettings() {
+  const { me } = useStore(session);
   const query = useQuery<{ cors_origins: string[] }>(url);
   const save = (opened: object) => (values: Values) =>
     patchShown(url, opened, { cors_origins: values.list('cors_origins') }).then(() => 'Origins saved');
@@ -36,7 +39,14 @@ export function ClusterSettings() {
         </Loaded>
       </Card>
       <Domains />
-      <Issuers url="/api/console/issuers" />
+      {(me?.tenant_admin ?? me?.is_operator) ? (
+        <Issuers url="/api/console/issuers" />
+      ) : (
+        <Card
+          title="Token issuers"
+          about="They apply to all clusters of the organization, so only an admin of every cluster can manage them."
+        />
+      )}
     </Page>
   );
 }

@@ -12,7 +12,7 @@ import { Loaded } from '../../ui/feedback';
 import { AmountInput, Form, type Values } from '../../ui/form';
 import { Changes } from '../../ui/table';
 import { describeSettings, differences, LimitEditor, readSettings, type Settings } from './limit-editor';
-import { PlanPreview } from './plan-preview';
+import { checkPatch, PlanPreview } from './plan-preview';
 
 const settingsOf = ({ overrides, modes, unbounded_retention, monthly_basis }: Cluster): Settings => ({
   limits: overrides,
@@ -22,11 +22,14 @@ const settingsOf = ({ overrides, modes, unbounded_retention, monthly_basis }: Cl
 });
 
 /** Opens the preview of new overrides. */
-function review(cluster: Cluster, next: Settings) {
+async function review(cluster: Cluster, next: Settings) {
   const url = admin`/clusters/${cluster.slug}`;
   const { limits: overrides, ...policies } = next;
   const patch = { overrides, ...policies };
   const changes = differences(describeSettings(settingsOf(cluster), 'overrides'), describeSettings(next, 'overrides'));
+  const page = route.get();
+  await checkPatch(`${url}/preview`, patch);
+  if (route.get() !== page) return;
   openDialog(
     <Confirm
       title="Review changes"
@@ -77,7 +80,8 @@ export function ChangeLimit({ level, effective, suggested }: ChangeLimitProps) {
     const page = route.get();
     // The other overrides are read now, because the page may have been open for hours.
     const cluster = await api.get<Cluster>(admin`/clusters/${effective.cluster}`);
-    if (route.get() === page) review(cluster, { ...settingsOf(cluster), limits: { ...cluster.overrides, ...typed } });
+    if (route.get() === page)
+      await review(cluster, { ...settingsOf(cluster), limits: { ...cluster.overrides, ...typed } });
   }
   return (
     <Form key={fields.map(({ field }) => overrideOf(field)).join()} submit="Preview change" onSubmit={submit}>

@@ -1,6 +1,7 @@
 import { useCallback, useEffect, useState } from 'preact/hooks';
 import { money, type Estimate } from '../../api/billing';
 import { api } from '../../api/client';
+import { toApiError } from '../../api/http';
 import { limitOf, withLabels } from '../../api/limits';
 import { useQuery } from '../../api/query';
 import { count, plural, sentence } from '../../lib/format';
@@ -48,9 +49,26 @@ interface Props {
   onSettled?: (patch: object) => void;
 }
 
+const checked = new WeakMap<object, Preview>();
+
+/** Loads a preview before its dialog opens, so that the form gets the error about a field. PlanPreview reuses it. */
+export async function checkPatch(url: string, patch: object) {
+  try {
+    checked.set(patch, await api.post<Preview>(url, patch));
+  } catch (failure) {
+    if (toApiError(failure).field) throw failure; // otherwise the dialog tries again, and still allows saving
+  }
+}
+
+async function loadPreview(url: string, patch: object) {
+  const preview = checked.get(patch);
+  checked.delete(patch);
+  return preview ?? api.post<Preview>(url, patch);
+}
+
 /** Shows what saving `patch` would cost and restrict, and which refusals would remain. */
 export function PlanPreview({ url, patch, onSettled }: Props) {
-  const fetcher = useCallback((url: string) => api.post<Preview>(url, patch), [patch]);
+  const fetcher = useCallback((url: string) => loadPreview(url, patch), [patch]);
   const query = useQuery(url, undefined, fetcher);
   const settled = !!(query.data ?? query.error);
   useEffect(() => {

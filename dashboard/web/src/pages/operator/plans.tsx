@@ -16,7 +16,7 @@ import { SearchList } from '../../ui/list';
 import { Changes, numeric, type Column } from '../../ui/table';
 import { Badge } from '../../ui/values';
 import { describeSettings, differences, LimitEditor, readSettings } from './limit-editor';
-import { PlanPreview } from './plan-preview';
+import { checkPatch, PlanPreview } from './plan-preview';
 import { describeTerms, PriceFields, readPrice } from './price';
 import { cellClasses, DeleteResource, ResourceLink } from './resource';
 
@@ -176,6 +176,9 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
       return;
     }
     const patch = { ...draft, replace_price: true }; // an emptied field is left out of the price
+    const changes = differences(describe(existing), describe(draft));
+    const preview = admin`/plans/${code}/preview`;
+    await checkPatch(preview, patch);
     openDialog(
       <Confirm
         title="Review changes"
@@ -186,8 +189,8 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
         wide
         onSubmit={() => patchShown(admin`/plans/${code}`, existing, patch).then(() => 'Plan saved')}
       >
-        <Changes of={differences(describe(existing), describe(draft))} />
-        <PlanPreview url={admin`/plans/${code}/preview`} patch={patch} />
+        <Changes of={changes} />
+        <PlanPreview url={preview} patch={patch} />
       </Confirm>,
     );
   }

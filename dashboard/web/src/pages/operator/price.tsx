@@ -48,7 +48,7 @@ export function readPrice(values: Values): Terms {
   return { price: price as Price, self_service: values.has('self_service') };
 }
 
-/** For the review of changes. It shows the amounts as typed, since the server has not checked them yet. */
+/** For the review of changes. It shows the amounts as typed. */
 export const describeTerms = ({ price, self_service }: Terms) => ({
   Currency: price?.currency ?? 'None',
   'Monthly fee': price?.monthly_fee ?? '0',

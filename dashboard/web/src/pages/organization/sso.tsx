@@ -18,10 +18,13 @@ import type { Person, TenantApi } from './tenant-api';
 interface Settings {
   redirect_uri: string;
   login_url: string;
+  /** False if no plan of the organization includes single sign-on. */
+  available?: boolean;
   issuer?: string;
   client_id?: string;
   required_claims?: Record<string, string>;
   join?: { cluster: string; role: string };
+  join_deleted?: boolean;
   required?: boolean;
   last_error?: { at: string; cause: string };
 }
@@ -45,8 +48,10 @@ function readClaims(text: string) {
   return Object.fromEntries(claims);
 }
 
-function describe({ issuer, required }: Settings) {
-  if (!issuer) return 'Let members log in through your own identity provider. This needs a plan with the feature sso.';
+function describe({ available, issuer, required }: Settings) {
+  if (available === false)
+    return 'To let members log in through your own identity provider, one of your clusters needs a plan that includes single sign-on.';
+  if (!issuer) return 'Let members log in through your own identity provider.';
   return required
     ? 'Required. Removing a member at the provider ends their access within twelve hours. Owners and API keys still need Remove in the list above.'
     : 'Optional. Members link it on their account page, and their passwords keep working.';
@@ -63,6 +68,12 @@ export function SingleSignOn({ tenant }: { tenant: TenantApi }) {
                 <Notice tone="warn">
                   The last failure was at <Time at={sso.last_error.at} />: {sso.last_error.cause}.{' '}
                   <DocsLink to="/docs/guides/single-sign-on#when-a-login-fails">What to do</DocsLink>
+                </Notice>
+              )}
+              {sso.join_deleted && (
+                <Notice tone="warn">
+                  The cluster for newcomers was deleted, so they get no invitation. Choose another under Edit provider,
+                  or save without one.
                 </Notice>
               )}
               <Facts
@@ -84,7 +95,9 @@ export function SingleSignOn({ tenant }: { tenant: TenantApi }) {
 }
 
 function Actions(props: Props) {
-  const { issuer, required } = props.sso;
+  const { available, issuer, required } = props.sso;
+  if (available === false)
+    return session.get().me?.billing && !props.tenant.operating ? <a href={href('billing')}>See the plans</a> : null;
   return (
     <>
       <Opens label={issuer ? 'Edit provider' : 'Set up'}>

@@ -85,6 +85,7 @@ export function NextAttempt({ of }: { of: Delivery }) {
         <TimeNote label="until" at={of.leaseExpiresAt} />
       </>
     );
+  if (of.paused) return <Badge tone="warn">When the paused group is resumed</Badge>;
   if (of.retryAt) return <Time at={of.retryAt} />;
   if (of.suspect) return <CrashSuspect />;
   return <>{of.next ? 'With the next poll' : 'After earlier jobs'}</>;

@@ -1,4 +1,5 @@
 import { Database } from 'lucide-preact';
+import { serverNow } from '../../api/http';
 import { fetchEntry, fetchKeys, writeKey, type Entry, type Namespace } from '../../api/kv';
 import { useQuery } from '../../api/query';
 import { can } from '../../api/session';
@@ -98,16 +99,19 @@ function Inspect({ ns, name }: { ns: string; name: string }) {
   );
 }
 
-function readExpiry(values: Values) {
+/** Every write sets the expiry, so an empty field stands for the time that the entry has left. */
+function readExpiry(values: Values, entry?: Entry) {
   const ttlSeconds = values.amount('ttl');
-  return ttlSeconds === null ? { forever: true } : { ttlSeconds };
+  if (typeof ttlSeconds === 'number') return { ttlSeconds };
+  if (ttlSeconds === null || !entry?.expiresAt) return { forever: true };
+  return { ttlSeconds: Math.max(1, Math.round((Date.parse(entry.expiresAt) - serverNow()) / 1000)) };
 }
 
 function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
   async function save(values: Values) {
     values.json('value');
     const namespace = values.optional('ns') ?? ns ?? '';
-    await writeKey(namespace, entry?.key ?? values.text('key'), entry, values.text('value'), readExpiry(values));
+    await writeKey(namespace, entry?.key ?? values.text('key'), entry, values.text('value'), readExpiry(values, entry));
     return 'Key saved';
   }
   const button = editOrCreate(entry ? showName(entry.key) : 'key', entry);
@@ -126,7 +130,8 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
         words={['never']}
         min={1}
         label="Expires in"
-        required
+        required={!entry}
+        placeholder={entry && 'Unchanged'}
         hint='For example 30 min, 7 d or "never".'
         initial={entry?.expiresAt === null ? 'never' : undefined}
       />
