@@ -9,10 +9,15 @@ import (
 	"reflect"
 	"slices"
 	"unicode/utf8"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // marshalValue encodes a payload or a KV value. It refuses what encoding/json would silently lose or change.
 func marshalValue(v any) ([]byte, error) {
+	if raw, ok := v.(json.RawMessage); ok && wire.IsCompact(raw) { // such as a forwarded payload; encoding/json takes four times as long
+		return bytes.Clone(raw), nil
+	}
 	text, err := marshal(v)
 	if err != nil {
 		return nil, err

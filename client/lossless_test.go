@@ -1,6 +1,8 @@
 package client
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"strings"
 	"sync"
@@ -43,4 +45,22 @@ func TestValuesThatJSONWouldLoseAreRefused(t *testing.T) {
 			t.Errorf("%T: %v", value, err)
 		}
 	}
+}
+
+// A json.RawMessage has a shortcut, which a pointer to it does not take.
+func FuzzRawMessageIsEncodedAsByEncodingJSON(f *testing.F) {
+	for _, text := range []string{
+		``, `1`, ` 1`, `1 `, `01`, `null`, `{"a":"b c"}`, `{"a" :1}`, `{"a": 1}`, `{ }`, `[1, 2]`, `[1]]`, `"<\u2028>"`, "\"\u2028\"", "\ufeff1",
+		`"\ud800"`, "\"\xff\"", "\"\n\"", `{"a":1,"a":2}`, strings.Repeat("[", 100) + strings.Repeat("]", 100),
+	} {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		raw := json.RawMessage(text)
+		got, err := marshalValue(raw)
+		want, wantErr := marshalValue(&raw)
+		if !bytes.Equal(got, want) || (err == nil) != (wantErr == nil) {
+			t.Errorf("%q gives %q, %v; want %q, %v", text, got, err, want, wantErr)
+		}
+	})
 }

@@ -19,6 +19,7 @@ type scanner struct {
 	i int // the next unread byte
 
 	lenient bool    // strings may hold invalid UTF-8 and unpaired surrogates
+	spaced  bool    // it has passed white space
 	parser  *Parser // receives warnings; may be nil
 }
 
@@ -59,6 +60,7 @@ func (s *scanner) space() {
 		switch s.b[s.i] {
 		case ' ', '\n', '\t', '\r':
 			s.i++
+			s.spaced = true
 		default:
 			return
 		}

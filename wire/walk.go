@@ -31,6 +31,13 @@ func WalkList(body []byte, each func(index int, key, value []byte) error) error 
 	return s.end()
 }
 
+// IsCompact reports whether text is one JSON value that a server accepts, with no white space outside its strings.
+func IsCompact(text []byte) bool {
+	s := scanner{b: text}
+	_, err := s.skip(0)
+	return err == nil && s.end() == nil && !s.spaced
+}
+
 func (s *scanner) walkList(list string, each func(list string, index int, key, value []byte) error) error {
 	return s.array(func(index int) error {
 		return s.object(nil, 1, func(key []byte) error {
