@@ -34,15 +34,17 @@ func (w *world) pipelines() group {
 	const everyPartition = pipelinePartitions * pipelineBatch
 	goApp := w.goPipelineApp()
 	withGo := &pipeline{w: w, command: []string{goApp}, inFlight: 20_000, warmUp: everyPartition}
+	forwarding := &pipeline{w: w, command: []string{goApp}, mode: "forward", inFlight: 20_000, warmUp: everyPartition}
 	withNode := &pipeline{w: w, command: []string{"node", appsFolder + "/pipeline.js"}, inFlight: 10_000, warmUp: everyPartition}
 	withPython := &pipeline{w: w, command: []string{"scripts/python.sh", appsFolder + "/pipeline.py"}, inFlight: 5000, warmUp: everyPartition}
 	// Kafka's transactions need a deep pipeline to grow large, and its JVM needs time to compile.
 	onKafka := &pipeline{w: w, command: []string{goApp}, inFlight: 100_000, warmUp: 20 * everyPartition, kafka: &apacheKafka{w: w}}
 	return group{
 		name: "pipeline", prepare: w.buildPipelineApp, ownColumns: pipelineColumns(),
-		ownProfile: []string{"pipeline-go", "pipeline-node", "pipeline-python", "pipeline-kafka-fsync", "pipeline-kafka"},
+		ownProfile: []string{"pipeline-go", "pipeline-forward", "pipeline-node", "pipeline-python", "pipeline-kafka-fsync", "pipeline-kafka"},
 		cases: []kase{
 			{"pipeline-go", "four stages over 1,000 partitions with the Go SDK", withGo.measure},
+			{"pipeline-forward", "the same with stages that forward payloads unchanged", forwarding.measure},
 			{"pipeline-node", "the same with TypeScript", withNode.measure},
 			{"pipeline-python", "the same with Python", withPython.measure},
 			{"pipeline-kafka-fsync", "the same with franz-go's transactions on Apache Kafka, with fsync", onKafka.measureKafka(true)},
@@ -53,7 +55,7 @@ func (w *world) pipelines() group {
 			{"Go / Apache Kafka without fsync", "pipeline-go", "pipeline-kafka", 0, 0},
 		},
 		finish: func() error {
-			return errors.Join(withGo.stop(), withNode.stop(), withPython.stop(), onKafka.stop(), onKafka.kafka.stop())
+			return errors.Join(withGo.stop(), forwarding.stop(), withNode.stop(), withPython.stop(), onKafka.stop(), onKafka.kafka.stop())
 		},
 	}
 }
@@ -89,6 +91,7 @@ func (w *world) buildPipelineApp(ctx context.Context) error {
 type pipeline struct {
 	w        *world
 	command  []string
+	mode     string       // of the application
 	kafka    *apacheKafka // nil: it runs on Queengate
 	inFlight int          // the most events that are pushed and have not passed the last stage
 	warmUp   int          // events before the first measurement
@@ -100,7 +103,7 @@ type pipeline struct {
 func (p *pipeline) start(ctx context.Context) (err error) {
 	in := appInput{
 		System: "queengate", Address: "https://" + strings.Replace(p.w.gatewayTLS.addr, "127.0.0.1", "localhost", 1),
-		Key: p.w.up.Credentials.APIKey, Queue: fresh("pipeline"), Concurrency: pipelineWorkers,
+		Key: p.w.up.Credentials.APIKey, Queue: fresh("pipeline"), Mode: p.mode, Concurrency: pipelineWorkers,
 	}
 	if p.w.profileTo != "" {
 		in.Profile = strings.TrimSuffix(p.w.profileTo, ".pprof") + "-app.pprof"

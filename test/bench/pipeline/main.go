@@ -22,7 +22,8 @@ const (
 
 type input struct {
 	System, Address, Key, Queue, Profile string
-	Concurrency                          int // workers of each stage
+	Mode                                 string // "forward": stages hand on payloads unchanged
+	Concurrency                          int    // workers of each stage
 }
 
 // system is a queue service.

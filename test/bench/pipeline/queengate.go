@@ -38,7 +38,24 @@ func (q queengate) push(ctx context.Context, events []event) error {
 
 func (q queengate) runStage(ctx context.Context, stage int) {
 	handle := func(ctx context.Context, messages []client.Message) error { return q.handle(ctx, stage, messages) }
+	if q.Mode == "forward" && stage < stages-1 {
+		handle = func(ctx context.Context, messages []client.Message) error { return q.forward(ctx, stage, messages) }
+	}
 	check(q.c.ConsumeBatch(ctx, q.queue(stage), handle, client.ConsumeOptions{Workers: q.Concurrency}))
+}
+
+// forward hands on each payload without decoding it. The last stage's checks cover all stages before it.
+func (q queengate) forward(ctx context.Context, stage int, messages []client.Message) error {
+	next := q.queue(stage + 1)
+	items := make([]client.Item, len(messages))
+	for i := range messages {
+		m := &messages[i]
+		items[i] = client.Item{Queue: next, Partition: m.Partition, TransactionID: m.TransactionID, Payload: m.Data}
+	}
+	if _, err := q.c.Transaction().Push(items...).AckAndCommit(ctx, messages...); err != nil {
+		return client.AsReleased(err)
+	}
+	return nil
 }
 
 func (q queengate) handle(ctx context.Context, stage int, messages []client.Message) error {
@@ -51,7 +68,11 @@ func (q queengate) handle(ctx context.Context, stage int, messages []client.Mess
 			log.Fatalf("stage %d: event %s has the offset %d", stage, e.id(), m.Offset)
 		}
 	}
-	check(q.ledgers[stage].receive(stage, events))
+	writtenFor := stage
+	if q.Mode == "forward" {
+		writtenFor = 0
+	}
+	check(q.ledgers[stage].receive(writtenFor, events))
 	if stage == stages-1 {
 		q.finished.Add(int64(len(events)))
 	} else {
