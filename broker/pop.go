@@ -160,9 +160,11 @@ func (p *popCall) closeUnlessDetached() {
 func (p *popCall) close() {
 	p.x.HangUp.Notify(nil)
 	if got := p.awaitHandoff(); got != nil { // a push woke the pop, but the server could not resume it
+		p.noteLeases(got)
 		p.release(got)
 		p.x.ReleaseResponse()
 	}
+	p.forgetIfRepeatable()
 	p.waiter.Leave()
 	p.activity.End(p.delivered)
 	if p.req.scope != nil {

@@ -33,6 +33,28 @@ func (p *popCall) readPopID() {
 		source = lease.Source{Namespace: p.req.Namespace, Task: p.req.Task, Group: p.req.Group}
 	}
 	p.req.leaseIDs = lease.NewIDs(source.Tag(id))
+	p.noteLeases()
+}
+
+// noteLeases records the pop, and the partitions of its claims, for a later release.
+func (p *popCall) noteLeases(claims ...*claimed) {
+	if p.req.leaseIDs == nil {
+		return
+	}
+	var partitions []int64
+	for _, got := range claims {
+		for i := range got.verdicts {
+			partitions = append(partitions, got.verdicts[i].PartitionID)
+		}
+	}
+	p.b.servedPops.Add(p.req.key.Tenant, p.req.leaseIDs.Tag, partitions)
+}
+
+// forgetIfRepeatable drops the record of a pop that has responded without messages, because a gateway may repeat it elsewhere.
+func (p *popCall) forgetIfRepeatable() {
+	if p.req.leaseIDs != nil && !p.delivered && !p.x.HangUp.Gone() {
+		p.b.servedPops.Forget(p.req.key.Tenant, p.req.leaseIDs.Tag)
+	}
 }
 
 func (r *popRequest) newLeaseID() uuid.UUID {
@@ -89,7 +111,7 @@ type lostPopSearch struct {
 	tags   []lease.Tag
 }
 
-// newLostPopSearches combines a tenant's searches, because each reads a whole queue, and after a crash all its consumers send one.
+// newLostPopSearches combines a tenant's searches, because after a crash all its consumers send one, which reads a whole queue.
 func (b *Broker) newLostPopSearches() *batch.PerTenant[lostPopSearch, []lease.Tagged, struct{}] {
 	return batch.NewPerTenant(batch.Config[lostPopSearch, []lease.Tagged, struct{}]{
 		Run: b.searchLostPops, Max: maxLostPopSearches, Serial: true,
@@ -110,8 +132,12 @@ func (b *Broker) searchLostPops(searches []lostPopSearch, _ dbwork.LockWait) ([]
 	}
 	leases := map[lease.Source][]lease.Tagged{}
 	for source := range tags {
+		partitions, known := b.servedPops.Leased(source.Tenant, tags[source])
+		if known && len(partitions) == 0 {
+			continue
+		}
 		var err error
-		if leases[source], err = b.db.TaggedLeases(ctx, source, tags[source]); err != nil {
+		if leases[source], err = b.db.TaggedLeases(ctx, source, tags[source], partitions); err != nil {
 			return nil, b.explainSlowRead(err)
 		}
 	}

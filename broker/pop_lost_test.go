@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
@@ -17,7 +19,7 @@ import (
 // wantReleased releases one pop. source has the other members of the body.
 func (w *world) wantReleased(want int, source, popID string, headers ...string) {
 	w.t.Helper()
-	body := fmt.Sprintf(`{%s,"popIds":[%q,%q]}`, source, uuid.NewString(), popID)
+	body := fmt.Sprintf(`{%s,"popIds":[%q]}`, source, popID)
 	got := decode[wire.LostPopsReleased](w.t, w.do("POST", "/api/v1/lost-pops/release", body, headers...).want(w.t, 200))
 	if got.Released != want {
 		w.t.Fatalf("released %d leases with %s, want %d", got.Released, source, want)
@@ -162,6 +164,55 @@ func TestEveryLeaseOfARepeatedPopHasItsOwnIDAndIsReleased(t *testing.T) {
 			}
 		}
 		serveWith(t, w.pool, Deps{Store: w.b.db, Mesh: noPeers{}}, nil).wantReleased(count, `"queue":"q"`, id)
+	})
+}
+
+// leaseSearches records how many partitions each search for lost pops names. -1 stands for the whole queue.
+type leaseSearches struct {
+	Store
+	sizes chan int
+}
+
+func (s leaseSearches) TaggedLeases(ctx context.Context, from lease.Source, tags []lease.Tag, partitions []int64) ([]lease.Tagged, error) {
+	if partitions == nil {
+		s.sizes <- -1
+	} else {
+		s.sizes <- len(partitions)
+	}
+	return s.Store.TaggedLeases(ctx, from, tags, partitions)
+}
+
+func TestAReleaseReadsTheWholeQueueOnlyIfThePopMayHaveRunElsewhere(t *testing.T) {
+	withHourLeases(t, func(t *testing.T, other *world) {
+		other.consumeFirst()
+		searches := leaseSearches{other.b.db, make(chan int, 8)}
+		w := serveWith(t, other.pool, Deps{Store: searches, Mesh: noPeers{}}, nil)
+		want := func(released int, ids string, sizes ...int) {
+			t.Helper()
+			body := `{"queue":"q","popIds":["` + ids + `"]}`
+			result := decode[wire.LostPopsReleased](t, w.do("POST", "/api/v1/lost-pops/release", body).want(t, 200))
+			var got []int
+			for len(searches.sizes) > 0 {
+				got = append(got, <-searches.sizes)
+			}
+			if result.Released != released || !slices.Equal(got, sizes) {
+				t.Fatalf("released %d with the searches %v, want %d with %v", result.Released, got, released, sizes)
+			}
+		}
+		waiting, delivered, repeated, foreign := uuid.NewString(), uuid.NewString(), uuid.NewString(), uuid.NewString()
+
+		w.do("GET", "/api/v1/pop/queue/q", "", wire.HeaderPopID, repeated).want(t, 204)
+		poll := w.parksWithID(waiting)
+		want(0, waiting)
+		w.one("q", "a")
+		(<-poll).want(t, 400)
+
+		w.pop("q?wait=true", wire.HeaderPopID, delivered)
+		want(1, delivered, 1)
+		other.pop("q/partition/Default?wait=true", wire.HeaderPopID, repeated)
+		want(1, repeated, -1)
+		other.pop("q/partition/Default?wait=true", wire.HeaderPopID, foreign)
+		want(1, delivered+`","`+foreign, -1)
 	})
 }
 
