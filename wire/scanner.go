@@ -421,6 +421,18 @@ func (s *scanner) str() (raw []byte, escaped bool, err error) {
 	start := i
 	wide := false
 	for {
+		// Escapes and non-ASCII bytes often come in runs, in which a search of eight bytes would advance by one.
+		for i < len(b) {
+			if c := b[i]; c >= utf8.RuneSelf {
+				wide = true
+				i++
+			} else if c == '\\' && i+1 < len(b) && isShortEscape(b[i+1]) {
+				escaped = true
+				i += 2
+			} else {
+				break
+			}
+		}
 		// Long strings are most of a payload: sixteen bytes a step, in one branch.
 		for len(b)-i >= 16 && special(binary.LittleEndian.Uint64(b[i:]))|special(binary.LittleEndian.Uint64(b[i+8:])) == 0 {
 			i += 16
@@ -467,15 +479,24 @@ func (s *scanner) str() (raw []byte, escaped bool, err error) {
 	}
 }
 
+// isShortEscape reports whether a backslash and c are a whole escape.
+func isShortEscape(c byte) bool {
+	switch c {
+	case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
+		return true
+	}
+	return false
+}
+
 // escapeLen returns the length of the escape (or pair of surrogate escapes) at the start of b, 0 when it is invalid.
 func escapeLen(b []byte) int {
 	if len(b) < 2 {
 		return 0
 	}
-	switch b[1] {
-	case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
+	switch {
+	case isShortEscape(b[1]):
 		return 2
-	case 'u':
+	case b[1] == 'u':
 		r, ok := hex4(b[2:])
 		switch {
 		case !ok, r >= 0xDC00 && r < 0xE000:
