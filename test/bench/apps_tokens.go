@@ -8,6 +8,7 @@ import (
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/internal/testkit/tokentest"
+	"github.com/queengate/queengate/wire"
 )
 
 // tokenLoads also run with a token function.
@@ -36,36 +37,47 @@ func (w *world) addAsyncioCases(g *group) {
 	}
 }
 
-// companyToken gives the demo tenant an issuer, and returns a token of it once the gateway accepts that.
 func (w *world) companyToken(ctx context.Context) (string, error) {
+	provider, err := w.addCompanyIssuer(ctx, nil)
+	if err != nil {
+		return "", err
+	}
+	return provider.Token(time.Hour)
+}
+
+// addCompanyIssuer gives the demo tenant an issuer whose rule has these limits, and waits until the gateway accepts its tokens.
+func (w *world) addCompanyIssuer(ctx context.Context, limits wire.Limits) (*tokentest.Provider, error) {
 	c := w.up.Credentials
 	provider, err := tokentest.New()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	api, err := control.New(control.Options{URL: c.GatewayURL, Key: c.OperatorKey})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	cluster, _, err := api.Cluster(ctx, c.Cluster)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	if _, err := api.PutIssuer(ctx, cluster.Tenant, "bench", provider.Config("admin"), ""); err != nil {
-		return "", err
+	config := provider.Config("admin")
+	config.Rules[0].Name = "service"
+	config.Rules[0].Limits = limits
+	if _, err := api.PutIssuer(ctx, cluster.Tenant, "bench", config, ""); err != nil {
+		return nil, err
 	}
 	token, err := provider.Token(time.Hour)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	probe, err := client.New(client.Options{URLs: []string{c.GatewayURL}, Key: token, Cluster: c.Cluster})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer probe.Close()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		if _, err := probe.Queues(ctx); err == nil || ctx.Err() != nil || time.Now().After(deadline) {
-			return token, err
+			return provider, err
 		}
 	}
 }

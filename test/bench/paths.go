@@ -43,7 +43,10 @@ type pathCosts struct {
 // allPaths lists the rows by area.
 func (w *world) allPaths() []pathRow {
 	return slices.Concat(
-		w.listPaths(),
+		w.historyPaths(),
+		w.backgroundPaths(),
+		w.credentialPaths(),
+		w.leasePaths(),
 		w.segmentPaths(),
 		w.kvPaths(),
 		w.toolPaths(),
