@@ -61,6 +61,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 		wire.OpListJobs:             {"?queue=q&consumerGroup=__QUEUE_MODE__", "?queue=q&state=dead&preview=200"},
 		wire.OpListDeadLetters:      {"", "?preview=200"},
 		wire.OpDeadLetterSignatures: {"?queue=q"},
+		wire.OpPreviewSeek:          {"?toEnd=true"},
 		wire.OpListSchedules:        {"", "?payloads=true"},
 		wire.OpSearchMessages:       {"?q=t-0", "?q=secret"},
 	}
