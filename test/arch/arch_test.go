@@ -297,6 +297,7 @@ var mayImport = map[string][]string{
 	"internal/testkit/stack":  {"internal/testkit/...", "internal/datadir", "migrations"},
 	"test/bench":              {"..."},
 	"test/bench/pipeline":     {"client"},
+	"test/pictures":           {"internal/controlplane/demand", "plans", "quota", "wire"},
 	"test/e2e":                {"..."},
 	"test/e2e/contract":       {"..."},
 	"test/arch":               {},
@@ -428,6 +429,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 		"broker/internal/copyguard", "broker/internal/dedupindex", "internal/controlplane/presence", "internal/controlplane/rehearsal",
 		"internal/controlplane/secrets",
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/controlplane/bootstrap", "test/bench", "test/e2e", "migrations",
+		"test/pictures",
 		"broker/store", "broker/internal/browse", "broker/internal/changefeed", "broker/internal/timers", "broker/internal/manage", "broker/internal/jobactions", "broker/internal/kafka", "plans", "tls", "internal/controlplane/certstore", "internal/controlplane/mail", "internal/controlplane/monitor", "internal/controlplane/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 		"internal/controlplane/audit", "internal/controlplane/billing", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/controlplane/reconcile", "internal/controlplane/move", "internal/controlplane/schedule",
 	}
