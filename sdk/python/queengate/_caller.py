@@ -5,15 +5,20 @@ import contextvars
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from typing import Generic, TypeVar
+from contextlib import suppress
+from typing import Any, Generic, TypeVar
 
 from ._threads import HandlerThreads, OffLoop
 
 R = TypeVar("R")
 
 
+class _Interrupted(Exception):
+    """The thread has stopped waiting before it finished a job."""
+
+
 class Caller:
-    """A thread that waits for the event loop. Only the loop calls `give` and `dismiss`."""
+    """A thread that waits for the event loop. It calls `wait`, and only the loop calls the other methods."""
 
     def __init__(self, key_function: Callable[[], str] | None) -> None:
         self.first_token: str | Exception | None = None  # until it is used
@@ -21,7 +26,7 @@ class Caller:
             self.first_token = key_function() if key_function else None
         except Exception as error:
             self.first_token = error
-        self._jobs: list[Callable[[], None]] = []
+        self._jobs: list[tuple[Callable[[], None], Future[Any]]] = []  # unfinished, each with the result that it sets
         self._dismissed = False
         self._asleep = threading.Lock()
         self._asleep.acquire()
@@ -33,19 +38,28 @@ class Caller:
             self._asleep.acquire()
             dismissed = self._dismissed
             while self._jobs:
-                self._jobs.pop(0)()
+                job, _ = self._jobs[0]
+                job()
+                del self._jobs[0]
 
-    def give(self, job: Callable[[], None]) -> bool:
+    def give(self, job: Callable[[], None], result: Future[Any]) -> bool:
         """Has the thread run a job, and returns False if it no longer waits."""
         if self._dismissed:
             return False
-        self._jobs.append(job)
+        self._jobs.append((job, result))
         self._wake()
         return True
 
     def dismiss(self, _task: object = None) -> None:
         self._dismissed = True
         self._wake()
+
+    def abandon(self) -> None:
+        """Ends the unfinished jobs after an interrupt of `wait`, because a shared request may depend on them."""
+        self.dismiss()
+        for _, result in self._jobs:
+            if not result.done():
+                result.set_exception(_Interrupted())
 
     def _wake(self) -> None:
         if self._asleep.locked():
@@ -62,13 +76,14 @@ class OnCaller(Generic[R]):
         self._function = function
         self._in_pool = OffLoop(function, threads)
 
-    def __call__(self, *args: str) -> Awaitable[R]:
+    async def __call__(self, *args: str) -> R:
         result: Future[R] = Future()
         context = contextvars.copy_context()
         caller = current_caller.get(None)
-        if caller and caller.give(lambda: context.run(self._run, result, args)):
-            return asyncio.wrap_future(result)
-        return self._in_pool(*args)
+        if caller and caller.give(lambda: context.run(self._run, result, args), result):
+            with suppress(_Interrupted):
+                return await asyncio.wrap_future(result)
+        return await self._in_pool(*args)
 
     def _run(self, result: Future[R], args: tuple[str, ...]) -> None:
         if not result.set_running_or_notify_cancel():

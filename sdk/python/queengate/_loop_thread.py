@@ -34,7 +34,7 @@ class _Call(Generic[R]):
         self._task.add_done_callback(self._caller.dismiss)
 
     def cancel(self) -> None:
-        self._caller.dismiss()
+        self._caller.abandon()
         if hasattr(self, "_task"):  # an interrupt may come before the start
             self._task.cancel()
 

@@ -1,6 +1,7 @@
 """Key functions, against a server that accepts every token but "expired"."""
 
 import asyncio
+import contextlib
 import contextvars
 import itertools
 import threading
@@ -121,6 +122,34 @@ class TokenTest(unittest.IsolatedAsyncioTestCase):
         await asyncio.to_thread(qg.close)
         sent = [(token, payload) for token, payloads in self.requests if token != "expired" for payload in payloads]
         self.assertEqual(sorted(sent), [("ann", "ann")] * 45 + [("bob", "bob")] * 45)
+
+    async def test_interrupted_caller_does_not_hold_up_a_shared_request(self):
+        """The interrupt comes while the caller runs the hook for that request, as one of gevent's timeouts might."""
+        interrupted, callers, stored = threading.Event(), threading.Barrier(8), []
+
+        def on_token_refused(_token):
+            if not interrupted.is_set():
+                interrupted.set()
+                raise KeyboardInterrupt
+
+        def push():
+            callers.wait()
+            with contextlib.suppress(KeyboardInterrupt):
+                while not interrupted.is_set():
+                    qg.queue("q").push(1)
+                stored.append(1)
+
+        self.refuses = lambda token: token == "first" and len(self.requests[-1][1]) > 1
+        qg = Queengate(self.url, lambda: "second" if interrupted.is_set() else "first", on_token_refused=on_token_refused,
+                       timeout=3600, retry_for=0)
+        threads = [threading.Thread(target=push, daemon=True) for _ in range(callers.parties)]
+        for thread in threads:
+            thread.start()
+        try:
+            await asyncio.to_thread(lambda: all(thread.join(30) or not thread.is_alive() for thread in threads))
+            self.assertEqual(len(stored), len(threads) - 1)
+        finally:
+            await asyncio.to_thread(qg.close)
 
     async def test_blocking_push_retries_a_key_function_that_failed(self):
         results = iter([OSError("the provider is down"), StopIteration(), "token"])
