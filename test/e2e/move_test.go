@@ -40,6 +40,7 @@ func TestMoves(t *testing.T) {
 		"clients see no error":                testMoveUnderLoad,
 		"Kafka clients carry on":              testMoveWithKafkaClients,
 		"indexed ids stay duplicates":         testMoveAndImportKeepIndexedIDs,
+		"large pushes stay whole":             testMoveAndImportKeepSplitPushes,
 		"the old cell refuses":                testMoveFence,
 		"impossible moves are refused":        testMoveRefusals,
 		"a cancelled move changes nothing":    testMoveCancel,
