@@ -31,7 +31,7 @@ func previewRows(p *wire.PlanPreview) (rows []row) {
 		}
 	}
 	section("Affected", p.Items)
-	section("Restricted now and no worse off", p.Remaining)
+	section("Other limits that restrict now, or would after the change", p.Remaining)
 	if len(p.Costs) > 0 {
 		rows = append(rows, row{"  Cost, at the usage of the last seven days:"}, row{"    CLUSTER", "THIS MONTH", "A FULL MONTH"})
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/cmd/queenctl/internal/limittext"
 )
 
 func retentionFlags(f *pflag.FlagSet, o *client.QueueOptions) {
@@ -22,6 +23,10 @@ func (a *app) previewRetentionCommand() *cobra.Command {
 			p, err := c.PreviewRetention(ctx, args[0], o)
 			if err != nil {
 				return err
+			}
+			if p.CeilingSeconds > 0 {
+				ceiling := limittext.Format("max_retention_seconds", new(float64(p.CeilingSeconds)))
+				a.notef("Your plan also sets the retention to %s. Older messages are deleted, read or not.", ceiling)
 			}
 			atLeast := ""
 			if p.Partial {
