@@ -68,7 +68,7 @@ func OfLimit(name, label, advice string, used, amount int64, enforced bool) (all
 	if isQuota && enforced && (used >= amount || aboveResume) {
 		all = append(all, Finding{
 			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: page, limit: name, blocks: true, Fading: used < amount,
-			Text: "Pushes are refused: " + quota.full + remedy, Ended: quota.free,
+			Text: "Pushes are refused: " + quota.full + remedy, Ended: quota.free, Quota: amount,
 		})
 	}
 	if amount > 0 && used*100 >= amount*stillFull {

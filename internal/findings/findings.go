@@ -46,6 +46,8 @@ type Finding struct {
 	LastSeen time.Time `json:"-"`
 	// Fading marks a figure just below its threshold. It keeps a reported finding open, and is otherwise ignored.
 	Fading bool `json:"-"`
+	// Quota is the amount of the limit that refuses pushes. A change of it lets them resume as soon as they fit.
+	Quota int64 `json:"-"`
 
 	limit  string // the name of the limit that it is about
 	blocks bool   // the cluster refuses all pushes

@@ -111,3 +111,21 @@ func TestFullStorageEndsOnlyWhenPushesResume(t *testing.T) {
 	w.pass(5, m)
 	h.take(summaries, "finding.resolved The storage quota no longer refuses pushes")
 }
+
+func TestFullStorageEndsWhenARaisedQuotaHasRoom(t *testing.T) {
+	w := newWorld(t)
+	h, m := w.listen(w.acme, findingEvents), w.gateway()
+	setQuota := func(bytes int) {
+		w.query(`SELECT queengate.set_limit_override($1, jsonb_build_object('max_retained_bytes', $2::int))`, w.acme, bytes)
+		w.pass(5, m)
+	}
+	w.storage = 105
+	setQuota(100)
+	h.take("type, data->>'severity'", "finding.opened critical", "finding.opened warning")
+	setQuota(105)
+	w.storage = 100
+	w.pass(5, m)
+	h.take(summaries)
+	setQuota(106)
+	h.take(summaries, "finding.resolved The storage quota no longer refuses pushes")
+}

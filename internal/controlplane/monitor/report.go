@@ -74,6 +74,9 @@ func (m *Monitor) report(ctx context.Context, c *target, found observed, queues 
 			if f.Fading && old.state != open && (old.state != ending || r.at.passed(confirmation+1, old.since)) {
 				continue
 			}
+			if f.Fading && f.Quota != old.Quota {
+				continue
+			}
 			if r.expected(old) && (old.state == absent || old.state == pending) {
 				continue
 			}
@@ -108,6 +111,7 @@ func (r *reporter) reportSeen(ctx context.Context, old *tracked, f findings.Find
 		}
 	}
 	next := *old
+	next.Quota = f.Quota
 	return r.save(ctx, old, &next, next.seen(f, deadLetters, r.at))
 }
 

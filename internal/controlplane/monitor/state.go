@@ -82,6 +82,7 @@ type history struct {
 
 	Size     int64  `json:"size,omitzero"` // at the last report
 	Severity string `json:"severity,omitzero"`
+	Quota    int64  `json:"quota,omitzero"` // at the last reading
 
 	Ended    time.Time `json:"ended,omitzero"` // of the occurrence that was last resolved
 	Reopened int       `json:"reopened,omitzero"`
