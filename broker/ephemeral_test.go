@@ -98,7 +98,7 @@ func TestEphemeralBadInputWritesNothing(t *testing.T) {
 		{"POST push", `{"queue":"q","messages":[{"payload":1,"transactionId":"t"}]}`, "transactionId"},
 		{"POST ack", `{"queue":"q","acks":[{"id":"1","consumerGroup":"g"}]}`, "beside acks"},
 		{"POST ack", `{"queue":"q","group":"a","consumerGroup":"b","acks":[]}`, "differ"},
-		{"POST configure", `{"queue":"q","maxLength":2}`, "queue and options"},
+		{"POST configure", `{"queue":"q","maxLength":2}`, "queue, options and expect"},
 		{"GET pop?queue=q&group=a&consumerGroup=b", "", "differ"},
 		{"GET pop?queue=q&subscriptionMode=new", "", "subscriptionMode"},
 		{"GET pop", "", "queue"},

@@ -38,7 +38,7 @@ var readers = strings.Fields(`
 	KVBytes UnbilledRedrives
 	BacklogHistory BacklogsDue BlockedPartitions Deliveries LetterAtOffset MessageAt SearchSegments SearchSize SegmentAt TimerQueues
 	EachDepth EachPartition EachPending EachPendingIn NewChanges
-	PendingOf Pool Postgres ProcessHistory QueueHistory Queues Redrive RedrivePage Redrives
+	PendingOf Pool Postgres ProcessHistory QueueHistory Queues QueuesAfter Redrive RedrivePage Redrives
 	RetentionFirm RetentionHistory RetentionSoft SafeTime ScopeQueues SegmentHeads Segments Sidecar SidecarDue State
 	Switches Tasks TenantHistory TraceNames TracesByName TracesOfMessage Usage Workload`)
 

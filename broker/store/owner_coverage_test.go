@@ -35,7 +35,7 @@ var needNoOwnerProbe = []string{
 	ackCompletedCall.sql, ackCall.sql, ackSpansCall.sql, framesCall.sql, setLockTimeoutCall.sql, deadLetterHead, forceDeadLetterHead,
 	provision, changes, names, seekGroup, sqlRegister, sqlRegisterScope, sqlSeedNext, recordDefaultPoll, saveIdlePolls,
 	blockedPartitions, browseLanes, listJobs, delayedJobs, removedReplays, searchSegments, sqlFetchRanges, sqlChanged, sqlLiveness,
-	laggingLanes, groupLanes, listQueues, listPartitions, idlePartitionCounts, partitionGrowth, inventory, tenantHasRows,
+	laggingLanes, groupLanes, listQueues, queuesAfter, listPartitions, idlePartitionCounts, partitionGrowth, inventory, tenantHasRows,
 	writeMinute, purge, historyOfQueues, historyOfTenant, historyOfCell, workloadOfTenant, workloadOfCell, processHistory,
 	lockKafkaGroup, findKafkaOffsets, commitKafkaOffsets, advanceKafkaOffsets.sql, deleteKafkaRecords,
 	kvNamespaces, applyKV.sql, lockKV, writeKV, accountKV, listKVKeys, listKVRange, claimEphemeral, renewEphemeral,

@@ -166,6 +166,10 @@ var tenantProbes = []ownerProbe{
 		held := &lease.Held{Cursor: lease.Cursor{Partition: c.p.ID, Group: "leased"}, Tenant: c.tenant, ID: c.worker, Expires: time.Now()}
 		return noError(c.store.RenewLeases(c.ctx, []lease.Renewal{{Held: held}}, false))[0] != lease.Result{}
 	}},
+	{sqlTaggedLeases, func(c *caller) bool {
+		source := lease.Source{Tenant: c.tenant, Queue: c.q.Name, Group: "leased"}
+		return len(noError(c.store.TaggedLeases(c.ctx, source, []lease.Tag{lease.TagOf(c.worker)}, []int64{c.p.ID}))) > 0
+	}},
 	{sqlShorten, func(c *caller) bool {
 		noError(0, c.store.ShortenLease(c.ctx, c.tenant, c.p.ID, "leased", c.worker, 1))
 		return *c.cursor(lane{id: c.p.ID}, "leased").BatchEnd == 1
@@ -229,6 +233,11 @@ var uidProbes = []ownerProbe{
 		return noError(c.store.MoveLetters(c.ctx, &Move{Tenant: c.tenant, Letters: []uuid.UUID{uuid.New()}, Partition: c.p})).Outcome != MoveMissing
 	}},
 	{applyTimersCall, func(c *caller) bool { return c.applyTimers(scheduleCall(c.p, time.Hour, "timer"))[0].Err == nil }},
+	{createTimerCall, func(c *caller) bool {
+		call := scheduleCall(c.p, time.Hour, "new timer")
+		call.Writes[0].Op.IfAbsent = true
+		return c.applyTimers(call)[0].Err == nil
+	}},
 	{idHolders, func(c *caller) bool {
 		s := c.segmentOf(lane{id: c.p.ID}, txn(1)) // a duplicate would reveal the owner's id and drop the push
 		s.PartitionUID = c.p.UID

@@ -354,7 +354,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a lost notification is not made up for",
-		edit("plans/cache.go", "			case <-wakeC:\n			case <-tick.C:\n", "			case <-wakeC:\n"),
+		edit("plans/cache.go", "			case <-b.wakeC:\n			case <-tick.C:\n", "			case <-b.wakeC:\n"),
 		// The second credentials are made before, and revoked meanwhile; the third ones would tell of it.
 		Kill{Run: gates("G8", "N23:mute", "-quiet", "7300ms"), Rule: "Y1"}.
 			andTest("./plans", "TestLostNotificationsAreRepaired"),
