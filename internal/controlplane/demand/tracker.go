@@ -81,7 +81,7 @@ func (t *Tracker) Delivered(n int, now time.Time) {
 
 // Polled records that a consumer group reads from the cluster.
 func (t *Tracker) Polled(group string, now time.Time) {
-	t.size(sizeGroups+sizeID(xxhash.Sum64String(group)%groupIDs), 1, now)
+	t.size(sizeGroups+sizeID(xxhash.Sum64String(group)%uint64(groupIDs)), 1, now)
 }
 
 // Feature records an admitted request that needs f.
