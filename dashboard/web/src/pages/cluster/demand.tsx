@@ -36,7 +36,8 @@ function summarize(level: Level, { samples, peak, window }: Demand) {
 
 function whatCounts({ name }: Level, { limits }: EffectiveLimits) {
   if (name === 'delivery') return 'A refused pop has no size, so the real demand may be higher.';
-  if (name === 'msgs' && limits.max_delivery_per_sec === null) return 'Pushes and their deliveries, also for refused pushes.';
+  if (name === 'msgs' && limits.max_delivery_per_sec === null)
+    return 'Pushes and their deliveries, also for refused pushes.';
   return 'It includes what was refused.';
 }
 
