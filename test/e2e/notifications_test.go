@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/wire"
 )
 
 func TestFailingJobReachesThePageChatAndMail(t *testing.T) {
@@ -95,21 +97,32 @@ func TestFindingsFollowAMovedCluster(t *testing.T) {
 	hooks := "/clusters/" + c.slug + "/webhooks"
 	// Only the delivery log is read, and a private address is never called.
 	hook := c.operator.want(201, "POST "+hooks, m{"url": "https://localhost:1", "events": []string{"finding.opened", "finding.resolved"}}).text("id")
-	await := func(n int) adminReply {
+	type delivery struct {
+		Type string
+		Data struct{ Kind string }
+	}
+	await := func(want ...string) {
 		t.Helper()
-		var log adminReply
+		var got []string
 		testkit.Eventually(t, time.Minute, "the next event", func() bool {
-			log = c.operator.get(hooks + "/" + hook + "/deliveries")
-			return len(log.column("id")) >= n
+			got = nil
+			for _, d := range decode[wire.List[delivery]](t, c.operator.get(hooks+"/"+hook+"/deliveries").body).Items {
+				if d.Data.Kind != "failing_webhook" { // that is about this webhook
+					got = append(got, d.Type+" "+d.Data.Kind)
+				}
+			}
+			return len(got) >= len(want)
 		})
-		return log
+		if !slices.Equal(got, want) {
+			t.Errorf("got the events %q, want %q", got, want)
+		}
 	}
 	c.push(t, items("q", "p", "m", 1))
 	partition := c.pop(t, "q", "consumerGroup=g&subscriptionMode=all&wait=true").PartitionID
 	c.api.want(200, "POST /api/v1/ack", m{"transactionId": "m-0", "partitionId": partition, "consumerGroup": "g", "status": "dlq"})
-	await(1)
+	await("finding.opened dead_letters")
 
 	c.moveTo("second")
 	c.api.want(200, "POST /api/v1/consumer-groups/g/queues/q/pause", nil)
-	await(2).has(`{"items":[{"type":"finding.opened","data":{"kind":"paused_group"}},{"type":"finding.opened","data":{"kind":"dead_letters"}}]}`)
+	await("finding.opened paused_group", "finding.opened dead_letters")
 }

@@ -361,7 +361,7 @@ func testPricedPlansNeedPayment(t *testing.T, op adminClient) {
 	o.owner.get("/auth/me").has(`{"payment_missing":true}`)
 	o.owner.want(200, "POST /api/console/plan/preview", m{"plan": "team"}).has(`{"payment_required":true}`)
 	o.create(402, "paid", "team")
-	op.want(402, "PUT "+cluster+"/plan", m{"plan": "team"}).says("external_id")
+	op.want(402, "PUT "+cluster+"/plan", m{"plan": "team"}).says("external ID")
 	op.want(402, "PATCH "+cluster, m{"plan": "team"})
 	op.want(402, "POST /clusters", m{"tenant": o.slug, "slug": uniqueSlug(), "plan": "team"})
 	op.want(402, "POST /bootstrap", m{"tenant_slug": uniqueSlug(), "plan": "team"})
