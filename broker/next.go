@@ -15,7 +15,7 @@ import (
 )
 
 // An ack or a transaction may ask for the next batch. Its claim joins the ack's commit if it can, and otherwise an ordinary
-// pop follows. See docs/adr/0037-next-batch.md.
+// pop follows. See docs/design/delivery.md.
 
 // maxSharedClaimBytes is the most that a claim in an ack's commit may read. A larger one would delay other tenants' acks.
 const maxSharedClaimBytes = 2 * minClaimBytes

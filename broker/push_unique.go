@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Pushes with dedupUntil: docs/adr/0066-one-rule-for-job-ids.md.
+// Pushes with dedupUntil: docs/design/deduplication.md.
 
 var errMixedRules = wire.Errorf(wire.InvalidRequest, "items with the same transactionId and partition must have the same dedupUntil; split the request")
 

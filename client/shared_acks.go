@@ -161,7 +161,7 @@ func (w *consumer) sendCompletions(all []*completion) {
 	}
 }
 
-// nextPop is a pop that is added to an ack. See docs/adr/0037-next-batch.md.
+// nextPop is a pop that is added to an ack. See docs/design/delivery.md.
 type nextPop struct {
 	query     string
 	onOverdue func()       // see call

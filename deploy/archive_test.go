@@ -21,7 +21,7 @@ func TestWALArchiveCommands(t *testing.T) {
 	}
 	archive, restore := command("../docs/operations/backup.md", "archive_command"), command("../docs/operations/backup.md", "restore_command")
 	for file, setting := range map[string]string{
-		"patroni/patroni.yml": "archive_command", "../docs/operations/rescue.md": "restore_command", "../docs/operations/rehearsal.md": "restore_command",
+		"patroni/patroni.yml": "archive_command", "../docs/operations/rescue.md": "restore_command", "../docs/operations/backup.md": "restore_command",
 	} {
 		if command(file, setting) != command("../docs/operations/backup.md", setting) {
 			t.Errorf("the %s of %s differs from that of the backup guide", setting, file)

@@ -12,7 +12,7 @@ import (
 )
 
 // A request whose client hangs up leaves the gateway's waits, and is not sent to a broker or repeated. If a broker has it
-// already, the hang-up is passed on and the response decides what is charged. See docs/design/overload.md.
+// already, the hang-up is passed on and the response decides what is charged. See docs/design/fairness.md.
 
 // withdrawn reports whether the client has hung up, and the request may be dropped. Acks and extensions may not: their work is
 // done, and would be done again.

@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// This file enforces restricted keys and issuer rules (docs/adr/0041-restricted-keys.md). Other credentials never reach it.
+// This file enforces restricted keys and issuer rules (docs/design/gateway.md). Other credentials never reach it.
 
 // nameSource says where a route has its queue names or KV namespaces.
 type nameSource struct {

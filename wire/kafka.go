@@ -5,7 +5,7 @@ import "bytes"
 // firstKafkaOp is the Op of the first Kafka route. The others follow in the order of the table; their values are not API.
 const firstKafkaOp Op = 224
 
-// kafkaRoutes holds, by path, the requests that a gateway makes for Kafka clients (docs/adr/0035-kafka-listener.md).
+// kafkaRoutes holds, by path, the requests that a gateway makes for Kafka clients (docs/design/kafka-producers.md).
 var kafkaRoutes = map[string]*Route{}
 
 func init() {

@@ -16,7 +16,7 @@ const (
 const headersMember = `,"headers":`
 
 // Content returns the message as brokers store it: the payload, followed by `,"headers":{…}` if it has headers. Written
-// as the value of a JSON member it adds the headers to the enclosing object (docs/adr/0017-timers-and-headers.md).
+// as the value of a JSON member it adds the headers to the enclosing object (docs/design/storage.md).
 func (it *PushItem) Content() []byte {
 	if it.Headers == nil {
 		return it.Payload

@@ -6,7 +6,7 @@ import (
 )
 
 // NextPop is a pop that an ack or a transaction asks for in its query, with next=true.
-// See docs/adr/0037-next-batch.md.
+// See docs/design/delivery.md.
 type NextPop struct {
 	Route  *Route // of the equivalent pop
 	Params Params

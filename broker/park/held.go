@@ -2,7 +2,7 @@ package park
 
 import "time"
 
-// A partition is held while a crash suspect in it waits for its turn: docs/design/crash-loops.md. Its alarm makes it ready after
+// A partition is held while a crash suspect in it waits for its turn: docs/design/unordered.md. Its alarm makes it ready after
 // a second or more. To save that wait, the end of a suspect's lease wakes a few held partitions, and so does each of those
 // that gets its turn. Waking them all would cost a claim for each of them after every ack.
 

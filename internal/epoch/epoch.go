@@ -1,4 +1,4 @@
-// Package epoch describes the event that a database may have gone back or be a copy: docs/adr/0063-epochs.md.
+// Package epoch describes the event that a database may have gone back or be a copy: docs/design/storage.md.
 package epoch
 
 import (

@@ -21,7 +21,7 @@ const (
 )
 
 // Admission refuses work that would wait too long in a fair queue. It learns the queue's drain rate from Begin and End, so it
-// needs no configured capacity. Use NewAdmission. Safe for concurrent use. See docs/design/overload.md.
+// needs no configured capacity. Use NewAdmission. Safe for concurrent use. See docs/design/fairness.md.
 type Admission[K comparable] struct {
 	weigh      func(K) Weight
 	overloaded atomic.Bool

@@ -7,7 +7,7 @@ import (
 )
 
 // An owner whose clients give up gets a shorter backlog than targetWait. Otherwise every request would outlast its client, and
-// the retries would keep the backlog long. See docs/design/overload.md.
+// the retries would keep the backlog long. See docs/design/fairness.md.
 const (
 	// minPatience is the shortest wait after which a hang-up is blamed on the backlog.
 	minPatience = 250 * time.Millisecond

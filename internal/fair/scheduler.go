@@ -148,7 +148,7 @@ func (s *Scheduler[K]) Begin(owner K, kindName string, timeout time.Duration, qu
 }
 
 // BeginFor is Begin for a client, and returns nil when gone is closed because that client has given up. The oldest waiter of the
-// kind is then about to give up too, so the newest goes first for a while. See docs/design/overload.md.
+// kind is then about to give up too, so the newest goes first for a while. See docs/design/fairness.md.
 func (s *Scheduler[K]) BeginFor(owner K, kindName string, timeout time.Duration, gone <-chan struct{}) *Turn[K] {
 	return s.begin(owner, kindName, timeout, nil, gone)
 }

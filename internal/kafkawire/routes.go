@@ -1,5 +1,5 @@
 // Package kafkawire is what gateways and brokers share to serve Kafka clients: the routes between them, the bodies of
-// those routes, and the form in which a record is stored (docs/adr/0035-kafka-listener.md).
+// those routes, and the form in which a record is stored (docs/design/kafka-producers.md).
 package kafkawire
 
 import (

@@ -1,5 +1,5 @@
 // Package lineage is what gateways and brokers exchange to tell a control database from its copies:
-// docs/adr/0064-copies-of-the-control-database.md.
+// docs/design/storage.md.
 package lineage
 
 import (

@@ -2,7 +2,7 @@
 // share a system call, which costs more than everything else a gateway does with a small request.
 //
 // There is no flow control, so streams are for exchanges of small messages: a stream with more than maxUnread bytes waiting
-// is reset. See docs/adr/0023-multiplexed-broker-connection.md.
+// is reset. See docs/design/gateway.md.
 package multiplex
 
 import (

@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// HangUp tells everything that a request waits for when its client has gone. See docs/design/overload.md.
+// HangUp tells everything that a request waits for when its client has gone. See docs/design/fairness.md.
 //
 // Begin and End enclose a request. Its connection is watched only once it has taken WatchAfter, so a quick request costs no
 // system call and no allocation. A request that waits for messages is watched at once, by Conn.Watch, Detached.WatchHangUp or

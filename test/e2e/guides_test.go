@@ -44,7 +44,7 @@ const (
 // operatorPages are run with the operator key. test/deploy runs the pages that install or restart a server.
 var operatorPages = []string{
 	"operations/configuration-in-git.md",
-	"operations/capacity.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
+	"operations/sizing.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
 	adminGuide, "operations/webhooks.md",
 }
 

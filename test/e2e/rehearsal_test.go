@@ -73,7 +73,7 @@ func TestRehearsal(t *testing.T) {
 	testkit.Eventually(t, time.Minute, "the WAL to be archived", func() bool {
 		return server.Ask("SELECT coalesce(last_archived_wal, '') FROM pg_stat_archiver") >= last
 	})
-	shell(guideScript(t, "operations/rehearsal.md")+`[ -z "$(find /backup/wal -name '00000002*')" ]`).shows(t, 0,
+	shell(guideScript(t, "operations/backup.md")+`[ -z "$(find /backup/wal -name '00000002*')" ]`).shows(t, 0,
 		"the backup is whole", "last used it at", "webhook secrets read: 1", "TOTP secrets read: 1", "schedule payloads read: 1",
 		"single sign-on secrets read: 1", "ACME records read: 1", "dead letters read: 1", "delayed jobs read: 1", "stream states read: 1")
 

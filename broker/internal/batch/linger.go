@@ -3,7 +3,7 @@ package batch
 import "time"
 
 // A statement and its commit cost PostgreSQL as much as about ten small calls in it. Under load, a batch therefore waits
-// briefly for more callers: docs/adr/0022-linger-under-load.md.
+// briefly for more callers: docs/design/delivery.md.
 const (
 	minCallers   = 2.5 // per batch, on average; with fewer, the database has time to spare
 	fullMessages = 256 // a batch of this size gains little from growing

@@ -20,7 +20,7 @@ import (
 )
 
 // A search has no index and no state on the server. Each request reads a bounded part of the delayed jobs, and one of the log and
-// then the dead letters. It returns a cursor that says where to continue. See docs/adr/0031-diagnosis-data.md.
+// then the dead letters. It returns a cursor that says where to continue. See docs/design/delivery.md.
 
 const (
 	defaultMatches = 50

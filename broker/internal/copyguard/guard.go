@@ -1,5 +1,5 @@
 // Package copyguard lets a cell serve one control database at a time, so that a restored copy cannot change production's
-// data: docs/adr/0064-copies-of-the-control-database.md.
+// data: docs/design/storage.md.
 package copyguard
 
 import (

@@ -18,7 +18,7 @@ type ResponseBudget struct {
 }
 
 // Every route that returns payloads reserves memory before it reads them and keeps it until the response is sent
-// (docs/adr/0015-response-budget.md).
+// (docs/design/fairness.md).
 
 const (
 	// EnvelopeBytes estimates the JSON around one payload.

@@ -1,4 +1,4 @@
-// Package jobid holds what the broker and its store share about pushes with dedupUntil: docs/adr/0066-one-rule-for-job-ids.md.
+// Package jobid holds what the broker and its store share about pushes with dedupUntil: docs/design/deduplication.md.
 package jobid
 
 import (

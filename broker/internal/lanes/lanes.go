@@ -1,5 +1,5 @@
 // Package lanes decides when shared statements of one kind run side by side. PostgreSQL runs a statement on one core, so a
-// broker needs several in flight, for different partitions, to use a larger database. See docs/adr/0043-lanes.md.
+// broker needs several in flight, for different partitions, to use a larger database. See docs/design/storage.md.
 package lanes
 
 import "time"

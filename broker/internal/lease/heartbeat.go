@@ -20,7 +20,7 @@ const (
 )
 
 // Heartbeat records in the database that a broker can write to it. The first heartbeat after an outage of the cell extends the
-// leases: docs/adr/0055-leases-outlast-outages.md. It is safe for concurrent use.
+// leases: docs/design/delivery.md. It is safe for concurrent use.
 type Heartbeat struct {
 	Log      *slog.Logger
 	Outages  prometheus.Counter

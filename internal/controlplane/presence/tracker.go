@@ -1,5 +1,5 @@
 // Package presence tells the cells which control database a gateway or a command uses, and stops one that uses a restored
-// copy: docs/adr/0064-copies-of-the-control-database.md. It also records which database each cell's brokers must use.
+// copy: docs/design/storage.md. It also records which database each cell's brokers must use.
 package presence
 
 import (

@@ -1,6 +1,6 @@
 // Package schedule keeps recurring schedules in the control database, and pushes their ticks through a gateway.
 //
-// A gateway leases a due schedule, pushes its tick and then advances it. See docs/adr/0042-schedules.md.
+// A gateway leases a due schedule, pushes its tick and then advances it. See docs/design/gateway.md.
 package schedule
 
 import (

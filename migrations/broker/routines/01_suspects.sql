@@ -1,4 +1,4 @@
--- Finding the message that crashes its worker: docs/design/crash-loops.md. queen.claim_bundle and queen.claim_spans call these
+-- Finding the message that crashes its worker: docs/design/unordered.md. queen.claim_bundle and queen.claim_spans call these
 -- functions, under their planner settings, and never for a first delivery. Nothing here waits for a lock.
 --
 -- The file's name sorts before theirs, for the reason given in 00_constants.sql.

@@ -1,4 +1,4 @@
--- Cancelling a job of an unordered queue: docs/adr/0051-cancelled-jobs.md.
+-- Cancelling a job of an unordered queue: docs/design/unordered.md.
 
 -- max_cancels bounds a cursor's rows in cancelled_jobs.
 CREATE OR REPLACE FUNCTION queen.max_cancels() RETURNS integer LANGUAGE sql IMMUTABLE AS $$ SELECT 10000 $$;

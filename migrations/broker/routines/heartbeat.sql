@@ -1,4 +1,4 @@
--- Leases do not run out during an outage of the cell: docs/adr/0055-leases-outlast-outages.md.
+-- Leases do not run out during an outage of the cell: docs/design/delivery.md.
 
 -- expiry_after_outage adds an outage's length to a lease that was live when it began. The worker gets at least five seconds to
 -- reconnect. The upper bound limits the cost of a false alarm, such as a week served by brokers that write no heartbeat.

@@ -1,4 +1,4 @@
--- Which job holds a transaction id: docs/adr/0066-one-rule-for-job-ids.md. An `until` is a push's dedupUntil: 'started', 'finished',
+-- Which job holds a transaction id: docs/design/deduplication.md. An `until` is a push's dedupUntil: 'started', 'finished',
 -- or '' for the whole deduplication window. p_verified and the windows are as in queen.push_bundle.
 
 -- was_cancelled reports whether some group has cancelled a job. In a partition without cancels, it probes one index.

@@ -1,4 +1,4 @@
--- Lists of a group's unfinished jobs, on both kinds of queue: docs/adr/0054-job-states.md. No locks.
+-- Lists of a group's unfinished jobs, on both kinds of queue: docs/design/delivery.md. No locks.
 
 -- job_offsets returns the lowest p_limit offsets of queen.job_ranges.
 CREATE OR REPLACE FUNCTION queen.job_offsets(k queen.log_consumers, p_state text, p_low bigint, p_high bigint, p_limit integer)

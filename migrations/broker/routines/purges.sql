@@ -1,4 +1,4 @@
--- The expiry of registrations without a queue, and the delay of all purges: docs/operations/capacity.md.
+-- The expiry of registrations without a queue, and the delay of all purges: docs/operations/sizing.md.
 
 -- expire_registrations deletes at most p_limit registrations on queues that do not exist, if their group has not polled since
 -- p_before, and returns how many. It skips tenants that are moving.

@@ -1,4 +1,4 @@
--- Who reads a queue: docs/adr/0045-readers.md. The readers of a partition are the groups with a cursor on it, and those of
+-- Who reads a queue: docs/design/storage.md. The readers of a partition are the groups with a cursor on it, and those of
 -- queue_readers. Retention, its preview, depth, lag and all counts of pending messages use this one definition.
 
 -- queue_readers returns the groups that read a queue even where they have no cursor. A group may appear more than once, and its

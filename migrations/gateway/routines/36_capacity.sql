@@ -1,4 +1,4 @@
--- What each cell has sold, compared with its capacity: docs/operations/capacity.md.
+-- What each cell has sold, compared with its capacity: docs/operations/sizing.md.
 
 -- cell_capacity is cells with the sums of their clusters' limits. warning is NULL unless the cell is oversold.
 CREATE OR REPLACE VIEW queengate.cell_capacity AS

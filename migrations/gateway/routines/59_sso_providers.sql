@@ -1,4 +1,4 @@
--- The settings of a tenant's own single sign-on, and its requirement: docs/adr/0073-tenant-single-sign-on.md.
+-- The settings of a tenant's own single sign-on, and its requirement: docs/design/gateway.md.
 
 CREATE OR REPLACE FUNCTION queengate.audit_sso(p_tenant uuid, p_action text, p_meta jsonb) RETURNS void
 LANGUAGE sql

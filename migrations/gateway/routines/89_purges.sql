@@ -1,4 +1,4 @@
--- The expiry of long-lived records, and the delay of the purges: docs/operations/capacity.md.
+-- The expiry of long-lived records, and the delay of the purges: docs/operations/sizing.md.
 
 -- sweep_records deletes at most 10,000 expired rows of each table, and 500 keys. Every gateway calls it every ten minutes.
 CREATE OR REPLACE FUNCTION queengate.sweep_records() RETURNS void

@@ -1,4 +1,4 @@
-// Package kafka speaks the Kafka protocol to clients (docs/adr/0035-kafka-listener.md). It needs no state beyond a connection:
+// Package kafka speaks the Kafka protocol to clients (docs/design/kafka-producers.md). It needs no state beyond a connection:
 // each request becomes calls that pass the gateway's authentication, admission and metering as HTTP requests do.
 //
 // Metadata names a single node, the address that the client dialled, so any gateway can serve any connection.

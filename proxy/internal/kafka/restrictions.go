@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// This file limits a restricted credential to its topics (docs/adr/0041-restricted-keys.md).
+// This file limits a restricted credential to its topics (docs/design/gateway.md).
 
 // checkedAPIs lists the requests whose handlers check every topic that they touch or mention. In the calls of all others, the
 // gateway ignores restricted rights.

@@ -1,5 +1,5 @@
 // Package restrict matches the names in a request against the lists of a restricted key or issuer rule
-// (docs/adr/0041-restricted-keys.md).
+// (docs/design/gateway.md).
 package restrict
 
 import (

@@ -1,6 +1,6 @@
 // Package waitlist remembers the requests that a cluster's rates have refused or delayed, so that newer requests leave
 // them their tokens. It only ever raises the bucket level that a request needs: whatever it holds, no more is admitted
-// than the buckets allow. docs/adr/0013-waitlist.md has the reasoning.
+// than the buckets allow. docs/design/quotas.md has the reasoning.
 //
 // A request first finds its Position with List.Locate, and must leave List.Reserved tokens in each bucket. If it is
 // refused, List.ScheduleRetry stores its ticket and returns its Retry-After. If it is admitted, List.Release frees the
