@@ -57,7 +57,6 @@ var Kinds = map[string]Kind{
 	Lagging:     {guide: "/docs/guides/incidents", rest: "slow group", restPage: "groups", Backlog: true, EndedBy: backlogRemovals},
 	Unread:      {guide: "/docs/guides/consume", rest: "unread queue", restPage: "queues", Backlog: true, EndedBy: backlogRemovals},
 	Paused:      {guide: "/docs/guides/workers", rest: "paused group", restPage: "groups"},
-	DeadLetters: {guide: "/docs/guides/dead-letters", rest: "affected queue", restPage: "dead-letters", Tally: true, EndedBy: deadLetterRemovals},
 	Expired:     {guide: "/docs/guides/retention", rest: "affected queue", restPage: "queues", Tally: true, Past: true, CoveredBy: "messages.expired"},
 	Schedule:    {guide: "/docs/guides/schedules", rest: "failing schedule", restPage: "schedules", EndedBy: scheduleRemovals},
 	Limit:       {guide: "/docs/guides/handle-limits", rest: "nearly full limit", restPage: "limits", WarnedBy: "quota.threshold_reached"},
@@ -70,6 +69,10 @@ var Kinds = map[string]Kind{
 	Maintenance: {rest: "paused operation", restPage: "queues", TenantOnly: true},
 
 	FailingWebhook: {guide: "/docs/guides/webhooks#retries-and-the-delivery-log", rest: "failing webhook", restPage: "webhooks"},
+	DeadLetters: {
+		guide: "/docs/guides/failing-jobs#recover-dead-letters", rest: "affected queue", restPage: "dead-letters",
+		Tally: true, EndedBy: deadLetterRemovals,
+	},
 }
 
 // Topic returns the kind's mail topic.

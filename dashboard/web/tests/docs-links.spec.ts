@@ -16,7 +16,7 @@ test('pages, findings, empty lists, errors and refusals link to the manual', asy
   // The finding's own link covers its row, so check that a click reaches the guide.
   const opened = page.waitForEvent('popup');
   await ui.follow('Guide', ui.main.getByRole('listitem').filter({ hasText: 'dead letter' }));
-  await expect(await opened).toHaveURL(/\/docs\/guides\/dead-letters$/);
+  await expect(await opened).toHaveURL(/\/docs\/guides\/failing-jobs#recover-dead-letters$/);
 
   await ui.go('Key-value store');
   await expectLink(ui.main, 'Guide', '/docs/guides/kv');

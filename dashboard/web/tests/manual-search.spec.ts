@@ -59,7 +59,7 @@ test('search finds plain words, identifiers, and unfinished or misspelled words'
     'POST /api/v1/push': 'api#push',
     '/push': 'api#push',
     '--secrets-file': 'guides/configuration-in-git',
-    'dead le': 'guides/dead-letters',
+    'dead le': 'guides/failing-jobs#recover-dead-letters',
     notificati: 'guides/notifications',
     promethues: 'guides/tenant-metrics',
   }))

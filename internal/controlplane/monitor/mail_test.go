@@ -74,7 +74,7 @@ Guide: https://queues.example/docs/guides/failing-jobs
 
 acme: 2 dead letters to review in "a\u000aBcc: x@example.com".
 https://queues.example/dashboard/dead-letters?queue=a%0ABcc%3A+x%40example.com&cluster=acme
-Guide: https://queues.example/docs/guides/dead-letters
+Guide: https://queues.example/docs/guides/failing-jobs#recover-dead-letters
 
 `+"-- "+`
 Sent by Queengate. To choose your emails or switch them off, open

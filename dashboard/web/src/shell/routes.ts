@@ -208,7 +208,7 @@ export const guides: Partial<Record<string, string>> = {
   groups: '/docs/guides/consume',
   ephemeral: '/docs/guides/ephemeral',
   messages: '/docs/guides/failing-jobs',
-  'dead-letters': '/docs/guides/dead-letters',
+  'dead-letters': '/docs/guides/failing-jobs#recover-dead-letters',
   traces: '/docs/guides/job-tracing#record-trace-events',
   schedules: '/docs/guides/schedules',
   timers: '/docs/guides/delayed-jobs#timers',
