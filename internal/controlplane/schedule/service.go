@@ -1,6 +1,6 @@
 // Package schedule keeps recurring schedules in the control database, and pushes their ticks through a gateway.
 //
-// A gateway leases a due schedule, pushes its tick and then advances it. See docs/design/gateway.md.
+// A gateway leases a due schedule, pushes its tick and then advances it. See docs/design/control-plane.md.
 package schedule
 
 import (

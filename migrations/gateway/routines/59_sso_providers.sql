@@ -1,4 +1,4 @@
--- The settings of a tenant's own single sign-on, and its requirement: docs/design/gateway.md.
+-- The settings of a tenant's own single sign-on, and its requirement: docs/design/control-plane.md.
 
 CREATE OR REPLACE FUNCTION queengate.audit_sso(p_tenant uuid, p_action text, p_meta jsonb) RETURNS void
 LANGUAGE sql

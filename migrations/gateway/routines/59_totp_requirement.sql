@@ -1,4 +1,4 @@
--- Requiring a second factor of a tenant's members, or of operators: docs/design/gateway.md.
+-- Requiring a second factor of a tenant's members, or of operators: docs/design/control-plane.md.
 --
 -- Queue routes check a session's bearer tokens without the database. Whenever a user joins users_missing_totp, their sessions
 -- therefore end, which revokes those tokens. Their next session gets no token before they have enrolled.

@@ -1,4 +1,4 @@
--- A new price applies from the second in which it is set, but reaches the plan history in batches: docs/design/quotas.md.
+-- A new price applies from the second in which it is set, but reaches the plan history in batches: docs/design/control-plane.md.
 -- Whatever changes a cluster's history calls reprice_cluster first.
 
 -- pending_prices returns the price changes that a cluster's history lacks, oldest first.
