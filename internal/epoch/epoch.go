@@ -1,4 +1,4 @@
-// Package epoch describes the event that a database may have gone back or be a copy: docs/design/storage.md.
+// Package epoch describes the event that a database may have gone back or be a copy: docs/design/restores.md.
 package epoch
 
 import (

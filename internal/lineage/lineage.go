@@ -1,5 +1,5 @@
 // Package lineage is what gateways and brokers exchange to tell a control database from its copies:
-// docs/design/storage.md.
+// docs/design/restores.md.
 package lineage
 
 import (

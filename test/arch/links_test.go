@@ -18,12 +18,17 @@ var (
 	punctuation  = regexp.MustCompile(`[^a-z0-9_ -]`)
 	// citation is a page that code or configuration names, outside a Go string that is only that name.
 	citation = regexp.MustCompile(`[\s(]([\w/-]+\.md(?:#[\w-]+)?)`)
+	// decisionRecord is a numbered record, by its former path or as "ADR 9". The design pages have replaced these records.
+	decisionRecord = regexp.MustCompile(`(?:docs/adr/|\bADR )0*(\d+)`)
 )
 
-// movedPages are cited by released migrations, which cannot be edited. CONTRIBUTING.md says where they went.
+// decisionsPage says where the pages and decision records went that released migrations cite.
+const decisionsPage = "docs/design/decisions.md"
+
+// movedPages are cited by released migrations, which cannot be edited.
 var movedPages = []string{
-	"docs/design/credentials.md", "docs/design/encryption.md", "docs/design/leases.md", "docs/design/retention.md", "docs/guides/billing.md",
-	"docs/guides/findings.md",
+	"docs/design/crash-loops.md", "docs/design/credentials.md", "docs/design/encryption.md", "docs/design/leases.md",
+	"docs/design/retention.md", "docs/guides/billing.md", "docs/guides/findings.md",
 }
 
 func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
@@ -67,10 +72,36 @@ func TestCitedPagesExist(t *testing.T) {
 		}
 		numbered, _ := path.Match("migrations/*/0*.sql", name)
 		for _, m := range citation.FindAllStringSubmatch(text, -1) {
-			exempt := numbered && slices.Contains(movedPages, m[1]) || m[1] == "report.md" // written by a reliability run
+			moved := slices.Contains(movedPages, m[1]) || decisionRecord.MatchString(m[1])
+			exempt := numbered && moved || m[1] == "report.md" // written by a reliability run
 			if !exempt && !resolves(t, m[1]) && !resolves(t, path.Join(path.Dir(name), m[1])) {
 				t.Errorf("%s cites %s, which is not in the repository", name, m[1])
 			}
+		}
+	}
+}
+
+func TestDecisionsPageCoversMigrations(t *testing.T) {
+	t.Parallel()
+	page := readFile(t, decisionsPage)
+	cited := 0
+	for _, name := range sourceFiles(t) {
+		if numbered, _ := path.Match("migrations/*/0*.sql", name); !numbered {
+			continue
+		}
+		for _, m := range decisionRecord.FindAllStringSubmatch(readFile(t, name), -1) {
+			cited++
+			if !strings.Contains(page, "\n| "+m[1]+" | [") {
+				t.Errorf("%s cites ADR %s, which has no row in %s", name, m[1], decisionsPage)
+			}
+		}
+	}
+	if cited == 0 {
+		t.Error("found no migration that cites a decision record")
+	}
+	for _, moved := range movedPages {
+		if !strings.Contains(page, "\n| `"+moved+"` | [") {
+			t.Errorf("%s has no row in %s", moved, decisionsPage)
 		}
 	}
 }

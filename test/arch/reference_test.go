@@ -5,7 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -99,24 +98,4 @@ func limitTable() string {
 		table += tableRow(codeList(d.Name), cmp.Or(codeList(d.Column, d.Burst), d.Unset), meaning)
 	}
 	return table
-}
-
-func TestEveryDecisionIsIndexedByItsTitle(t *testing.T) {
-	t.Parallel()
-	index := readFile(t, "docs/adr/README.md")
-	paths, err := filepath.Glob(repositoryRoot + "docs/adr/0*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, path := range paths {
-		name := filepath.Base(path)
-		heading, _, _ := strings.Cut(readFile(t, "docs/adr/"+name), "\n")
-		number, title, found := strings.Cut(strings.TrimPrefix(heading, "# "), ". ")
-		if !found {
-			t.Errorf("docs/adr/%s starts with %q, want \"# NUMBER. Title\"", name, heading)
-		}
-		if line := fmt.Sprintf("- [%s](%s): %s\n", number, name, title); strings.Count(index, line) != 1 {
-			t.Errorf("docs/adr/README.md must have this line once, under a design page:\n%s", line)
-		}
-	}
 }

@@ -1,5 +1,5 @@
 // Package copyguard lets a cell serve one control database at a time, so that a restored copy cannot change production's
-// data: docs/design/storage.md.
+// data: docs/design/restores.md.
 package copyguard
 
 import (

@@ -2,7 +2,7 @@
 //
 // One broker owns all ephemeral queues of a tenant, under a lease in PostgreSQL, and the others forward to it. Push, pop
 // and ack run no SQL. Messages are lost when the owner stops or loses its lease; declared options are stored.
-// docs/design/storage.md gives the reasons.
+// docs/design/side-stores.md gives the reasons.
 package ephemeral
 
 import (

@@ -1,5 +1,5 @@
 // Package timers schedules messages for later and fires them when they are due. Pending timers exist only in
-// PostgreSQL, and any broker fires them, one at a time per shard (docs/design/storage.md).
+// PostgreSQL, and any broker fires them, one at a time per shard (docs/design/side-stores.md).
 package timers
 
 import (

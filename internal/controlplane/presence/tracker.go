@@ -1,5 +1,5 @@
 // Package presence tells the cells which control database a gateway or a command uses, and stops one that uses a restored
-// copy: docs/design/storage.md. It also records which database each cell's brokers must use.
+// copy: docs/design/restores.md. It also records which database each cell's brokers must use.
 package presence
 
 import (

@@ -1,5 +1,5 @@
 -- A restored database issues the ids of queues and partitions again, possibly to another tenant. A statement that gets such an id
--- from a broker therefore checks its owner, and treats a mismatch as a missing row: "Ids and their owners" in docs/design/storage.md.
+-- from a broker therefore checks its owner, and treats a mismatch as a missing row: "Ids and their owners" in docs/design/restores.md.
 --
 -- These are PL/pgSQL functions, so that a statement pays nothing for a call that it does not reach.
 

@@ -1,4 +1,4 @@
--- A database that may have gone back begins a new epoch: docs/design/storage.md.
+-- A database that may have gone back begins a new epoch: docs/design/restores.md.
 
 -- epoch_clock returns the microseconds since 2026. No cell draws KV versions faster, so it is above all that a restore has lost.
 CREATE OR REPLACE FUNCTION queen.epoch_clock() RETURNS bigint

@@ -1,5 +1,5 @@
 -- A broker runs key-value operations in one transaction: kv_lock, kv_read, its own evaluation, kv_write
--- (docs/design/storage.md). Advisory locks protect the rows, and also keys that do not exist yet.
+-- (docs/design/side-stores.md). Advisory locks protect the rows, and also keys that do not exist yet.
 -- Lock order: the tenant's KV lock, key locks ascending, everything outside KV, the usage row.
 -- Sequential scans are off because a plan made while the table was empty stays in use while it grows.
 

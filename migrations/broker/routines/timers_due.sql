@@ -1,4 +1,4 @@
--- These routines choose the timers that a round fires: docs/design/storage.md. None takes a lock.
+-- These routines choose the timers that a round fires: docs/design/side-stores.md. None takes a lock.
 
 -- queues_with_timers returns the queues that have a timer due by p_until, for a random p_tenants (NULL: all) of the tenants in p_shards.
 -- It leaves out tenants that are moving. It reads timer_counts, and probes timers_in_order once for each queue that has any timer.

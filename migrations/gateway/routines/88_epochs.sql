@@ -1,4 +1,4 @@
--- Failovers and restores of the control database and of cells: docs/design/storage.md.
+-- Failovers and restores of the control database and of cells: docs/design/restores.md.
 
 -- begin_epoch records an incarnation of the control database, unless it is the last one recorded. p_replayed is the time of the last
 -- commit that recovery replayed. Locks: the table, against other calls.
