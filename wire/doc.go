@@ -5,8 +5,9 @@
 // Applications use only the types and error codes that packages client and client/control expose. The rest is for the
 // server.
 //
-// Gateway and broker both import it and meet nowhere else, so they can never disagree on what a body, a path or a
-// query means. Nothing here does I/O, keeps state or starts a goroutine; every function is safe for concurrent use.
+// Gateway and broker both import it, so they cannot disagree on what a body, a path or a query means. Their internal calls
+// have formats of their own, such as those of internal/kafkawire, movewire and usagewire. Nothing here does I/O, keeps
+// state or starts a goroutine; every function is safe for concurrent use.
 //
 // Vocabulary: a body is scanned, never decoded into a document; scanned payloads alias the body and are valid only as
 // long as it is. Names and transaction ids are decoded strings with the limits of limits.go.
