@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -11,20 +10,26 @@ import (
 // test/deploy runs these commands under PostgreSQL. This covers the failures that it cannot cause.
 func TestWALArchiveCommands(t *testing.T) {
 	t.Parallel()
-	command := func(file, setting string) string {
-		text, err := os.ReadFile(file)
-		found := regexp.MustCompile(`(?m)^ *` + setting + `(?::| =) '?(.+?)'?$`).FindSubmatch(text)
-		if found == nil {
-			t.Fatalf("%s has no %s: %v", file, setting, err)
+	commands := func(file, setting string, want int) (found []string) {
+		local := strings.NewReplacer("/backup/wal", "wal", "/var/lib/pgarchive", "wal", "%f", "$1", "%p", "$2")
+		for _, m := range regexp.MustCompile(`(?m)^ *`+setting+`(?::| =) '?(.+?)'?$`).FindAllStringSubmatch(read(t, file), -1) {
+			found = append(found, local.Replace(m[1]))
 		}
-		return strings.NewReplacer("/backup/wal", "wal", "/var/lib/pgarchive", "wal", "%f", "$1", "%p", "$2").Replace(string(found[1]))
+		if len(found) != want {
+			t.Fatalf("%s sets %s %d times, want %d", file, setting, len(found), want)
+		}
+		return found
 	}
-	archive, restore := command("../docs/operations/backup.md", "archive_command"), command("../docs/operations/backup.md", "restore_command")
-	for file, setting := range map[string]string{
-		"patroni/patroni.yml": "archive_command", "../docs/operations/rescue.md": "restore_command", "../docs/operations/backup.md": "restore_command",
+	const guide = "../docs/operations/backup.md"
+	restores := commands(guide, "restore_command", 2)
+	archive, restore := commands(guide, "archive_command", 1)[0], restores[0]
+	for name, same := range map[string]bool{
+		"archive_command of patroni.yml":   commands("patroni/patroni.yml", "archive_command", 1)[0] == archive,
+		"restore_command of the rescue":    commands("../docs/operations/rescue.md", "restore_command", 1)[0] == restore,
+		"restore_command of the rehearsal": restores[1] == restore,
 	} {
-		if command(file, setting) != command("../docs/operations/backup.md", setting) {
-			t.Errorf("the %s of %s differs from that of the backup guide", setting, file)
+		if !same {
+			t.Errorf("the %s differs from that of the backup guide", name)
 		}
 	}
 	shell := exec.Command("sh", "-exc", `archive() (`+archive+`); restore() (`+restore+`)

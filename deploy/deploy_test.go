@@ -249,7 +249,7 @@ func files(t *testing.T) map[string]string {
 	out := map[string]string{}
 	for _, root := range []string{
 		".", "../docs/operations", "../docs/reference/upgrades",
-		"../docs/reference/degraded-states.md", "../docs/reference/degraded-states.md", "../docs/reference/reconcile.md",
+		"../docs/reference/degraded-states.md", "../docs/reference/reconcile.md",
 	} {
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 			switch {

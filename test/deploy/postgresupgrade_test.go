@@ -29,7 +29,7 @@ func TestPostgreSQLMajorUpgrade(t *testing.T) {
 	m.run(t, installPostgres(17), upgrade[0],
 		`api push --json '{"items": [{"queue": "checks", "payload": "spooled"}]}'   # prints: buffered`,
 		commands(t, "backup.md", "Start a new archive"), upgrade[1], ready, "retry messages one two spooled",
-		backup[1], backup[2], "(", commands(t, "rehearsal.md", "Rehearse a restore"), ")", upgrade[2], // the rehearsal changes PATH
+		backup[1], backup[2], "(", commands(t, "backup.md", "Rehearse a restore"), ")", upgrade[2], // the rehearsal changes PATH
 		"push three; TARGET=$(TZ=CET-1 date +%FT%T.%6N%:z); push undone", restore, `
 		push four; messages one two spooled three four
 		archive; ls /backup/wal/00000002.history.gz

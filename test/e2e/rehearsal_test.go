@@ -22,6 +22,21 @@ import (
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
+// rehearsalScript joins the sh blocks of one section of the backup page. test/deploy runs the others.
+func rehearsalScript(t *testing.T) string {
+	t.Helper()
+	_, rest, found := strings.Cut(readPage(t, "operations/backup.md"), "\n## Rehearse a restore\n")
+	if !found {
+		t.Fatal("operations/backup.md has no section on rehearsing a restore")
+	}
+	section, _, _ := strings.Cut(rest, "\n## ")
+	var script strings.Builder
+	for _, block := range shellBlock.FindAllStringSubmatch(section, -1) {
+		script.WriteString(block[1])
+	}
+	return script.String()
+}
+
 func TestRehearsal(t *testing.T) {
 	t.Parallel()
 	bins, err := embedpg.Find(0)
@@ -73,7 +88,7 @@ func TestRehearsal(t *testing.T) {
 	testkit.Eventually(t, time.Minute, "the WAL to be archived", func() bool {
 		return server.Ask("SELECT coalesce(last_archived_wal, '') FROM pg_stat_archiver") >= last
 	})
-	shell(guideScript(t, "operations/backup.md")+`[ -z "$(find /backup/wal -name '00000002*')" ]`).shows(t, 0,
+	shell(rehearsalScript(t)+`[ -z "$(find /backup/wal -name '00000002*')" ]`).shows(t, 0,
 		"the backup is whole", "last used it at", "webhook secrets read: 1", "TOTP secrets read: 1", "schedule payloads read: 1",
 		"single sign-on secrets read: 1", "ACME records read: 1", "dead letters read: 1", "delayed jobs read: 1", "stream states read: 1")
 
