@@ -40,7 +40,7 @@ var kafkaDifferences = map[string][]string{
 		`Fetch one byte: .*RecordBatches is \[0@0:k={"a":1}\[{h v}\]\], not \[0@.* 1@.*`,
 	},
 	"Offsets by time": {`ListOffsets past: .*Timestamp is now, not \d+`},
-	"Records that were written together are deleted together": {`DeleteRecords within a batch: .*LowWatermark is 2, not 3`},
+	"low watermark can be below the requested offset": {`DeleteRecords within a batch: .*LowWatermark is 2, not 3`},
 
 	"A commit beyond the end": {`OffsetCommit beyond the end: .*ErrorCode is OFFSET_OUT_OF_RANGE, not NONE`},
 	"A group without members": {
