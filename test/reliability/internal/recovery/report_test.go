@@ -86,27 +86,43 @@ func TestOrdinaryFaultsHaveAColumnForEachRun(t *testing.T) {
 // test/arch checks that the named Go tests exist.
 func TestEveryDegradedStateNamesItsTest(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../../docs/reference/degraded-states.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, found := strings.Cut(string(page), "---|\n")
-	if !found {
-		t.Fatal("the page has no table")
-	}
-	faultName := regexp.MustCompile("[Ff]ault `([a-z-]+)`")
-	for row := range strings.Lines(table) {
-		if !strings.HasPrefix(row, "| ") || strings.HasPrefix(row, "| **") { // not a row, or a heading
-			continue
-		}
-		faults := faultName.FindAllStringSubmatch(row, -1)
-		if faults == nil && !strings.Contains(row, "`Test") {
-			t.Errorf("no test is named in %s", row)
+	link, faultName := regexp.MustCompile(`\[([^]]*)\]\([^)]*\)`), regexp.MustCompile("[Ff]ault `([a-z-]+)`")
+	tests := stateRows(t, "../../degraded-states.md")
+	for state := range stateRows(t, "../../../../docs/reference/degraded-states.md") {
+		state = link.ReplaceAllString(state, "$1")
+		faults := faultName.FindAllStringSubmatch(tests[state], -1)
+		if faults == nil && !strings.Contains(tests[state], "`Test") {
+			t.Errorf("test/reliability/degraded-states.md names no test for %q", state)
 		}
 		for _, m := range faults {
 			if !slices.ContainsFunc(Faults, func(f Fault) bool { return f.Name == m[1] }) {
 				t.Errorf("the fault %s does not exist", m[1])
 			}
 		}
+		delete(tests, state)
 	}
+	for state := range tests {
+		t.Errorf("the manual has no state %q", state)
+	}
+}
+
+// stateRows returns the rows of a page's first table by their first cell, without the rows that are headings.
+func stateRows(t *testing.T, path string) map[string]string {
+	t.Helper()
+	page, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, found := strings.Cut(string(page), "---|\n")
+	if !found {
+		t.Fatalf("%s has no table", path)
+	}
+	table, _, _ = strings.Cut(table, "\n\n")
+	rows := map[string]string{}
+	for row := range strings.Lines(table) {
+		if state, rest, _ := strings.Cut(strings.TrimPrefix(row, "| "), " | "); !strings.HasPrefix(state, "**") {
+			rows[state] = rest
+		}
+	}
+	return rows
 }
