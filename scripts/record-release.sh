@@ -27,13 +27,5 @@ perl -pi -e "s/\Q$version\E/$next/g" deploy/helm/queengate/Chart.yaml docs/guide
 perl -pi -e "s/^version = .*/version = \"$next\"/" sdk/python/pyproject.toml
 for package in . sdk/typescript; do npm --prefix $package version --no-git-tag-version "$next" >/dev/null; done
 
-perl -0pi -e "s|^## |## $next (in development)\n\n[Upgrade steps](docs/reference/upgrades/$next.md)\n\n## |m" CHANGELOG.md
-perl -0pi -e "s|^- \[From |- [From $version to $next](../reference/upgrades/$next.md)\n- [From |m" docs/operations/upgrading.md
-cat >"docs/reference/upgrades/$next.md" <<PAGE
-# Upgrade from $version to $next
-
-These steps add to [those of every upgrade](../../operations/upgrading.md).
-
-- With Helm, the default image tag is now \`$next\`.
-PAGE
+perl -0pi -e "s|^## |## $next (in development)\n\n### Upgrade checklist\n\n## |m" CHANGELOG.md
 echo "Recorded $commit as $version, and started $next. Commit the result; RELEASING.md has the remaining steps."

@@ -144,7 +144,7 @@ func TestReleasedPlansGainSingleSignOnOnlyOnRequest(t *testing.T) {
 			t.Fatalf("the upgrade has changed the features of pro to %v", features)
 		}
 		variables := "URL=" + s.proc.Credentials.GatewayURL + " OPERATOR_KEY=" + s.proc.Credentials.OperatorKey
-		commandOutput(t, "bash", "-ec", variables+"\n"+guideScript(t, "reference/upgrades/0.9.0.md"))
+		commandOutput(t, "bash", "-ec", variables+"\n"+guideScript(t, "reference/upgrades/earlier.md"))
 		op.get("/plans/pro").has(`{"features": {"sso": true, "kv": true}}`)
 	})
 }

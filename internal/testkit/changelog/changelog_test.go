@@ -11,12 +11,18 @@ func TestABreakNeedsItsNameAndAStepInTheNewestVersion(t *testing.T) {
 
 ## 2.0.0 (in development)
 
-### Breaking changes
+### Upgrade checklist
+
+#### Operators
 
 - 'client.First' and 'GET /second' are gone.
   **Upgrade:** call 'client.New'.
 - 'client.NoStep' is gone.
 - 'client.EmptyStep' is gone. **Upgrade:**
+
+#### Tenants
+
+- 'client.Third' is gone. **Upgrade:** do without it.
 
 ### Fixed
 
@@ -24,19 +30,19 @@ func TestABreakNeedsItsNameAndAStepInTheNewestVersion(t *testing.T) {
 
 ## 1.0.0
 
-### Breaking changes
+### Upgrade checklist
 
 - 'client.Earlier' is gone. **Upgrade:** do without it.
 `, "'", "`")
 	for name, want := range map[string]bool{
 		"client.First": true, "GET /second": true, "client.Fir": false, "client.NoStep": false, "client.EmptyStep": false,
-		"client.Fixed": false, "client.Earlier": false,
+		"client.Third": true, "client.Fixed": false, "client.Earlier": false,
 	} {
 		if got := Announces(text, name); got != want {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
-	if Announces(strings.Replace(text, "### Breaking changes", "### Added", 1), "client.Earlier") {
-		t.Error("a version without breaking changes announces those of the one before")
+	if Announces(strings.Replace(text, "### Upgrade checklist", "### Added", 1), "client.Earlier") {
+		t.Error("a version without a checklist announces those of the one before")
 	}
 }
