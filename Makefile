@@ -111,7 +111,7 @@ $(TS)/dist/.built: $(TS)/node_modules/.packages $(wildcard $(TS)/*.json $(TS)/sr
 
 # What the drivers of the conformance suite need. The packages of sdk/conformance are Deno and Bun.
 sdk-setup: sdk-packages $(TS)/dist/.built sdk/conformance/node_modules/.packages
-	@scripts/need.sh node20 python pytest curl jq zsh
+	@scripts/need.sh node20 python pytest curl jq openssl zsh
 
 test/%/node_modules/.packages: test/%/package-lock.json | need-node
 	npm --prefix test/$* $(NPM_FLAGS) ci

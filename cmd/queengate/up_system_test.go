@@ -128,8 +128,8 @@ func followQuickstart(t *testing.T, readme, data string) {
 			}
 		}
 	}
-	if !regexp.MustCompile(`(?s)403 Forbidden.*429 Too Many Requests\s+Retry-After: [1-9].*201 Created`).MatchString(out) {
-		t.Errorf("want a 403, a 429 with Retry-After, and then the first tenant's push:\n%s", out)
+	if !regexp.MustCompile(`(?s)403 Forbidden.*429 Too Many Requests\s+Retry-After: [1-9].*"forbidden".*201 Created`).MatchString(out) {
+		t.Errorf("want a 403, a 429 with Retry-After, a refused role, and then the first tenant's push:\n%s", out)
 	}
 }
 
