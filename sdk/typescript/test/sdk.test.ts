@@ -144,6 +144,14 @@ await describe('the SDK', { concurrency: true }, () => {
     }
   });
 
+  void it('names the periods when a program reads the retention switch', async () => {
+    const queue = qg.queue(crypto.randomUUID());
+    const settings = await queue.configure({ completedRetentionMs: 60_000 });
+    assert.throws(() => Reflect.get(settings, 'retentionEnabled'), { ...invalid, message: /completedRetentionSec/ });
+    assert.deepEqual(JSON.parse(JSON.stringify(settings)), settings);
+    assert.deepEqual(await queue.configure(settings), settings);
+  });
+
   void it('keeps the digits of large integers wherever it stores JSON', async () => {
     const data = { id: 9007199254740993n, others: [-(2n ** 64n), 1e21, 0.1, '9007199254740993'] };
     const name = crypto.randomUUID();
