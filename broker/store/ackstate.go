@@ -7,7 +7,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// ackState is the next step of an ackJob. "The states of an ack" in docs/design/delivery.md draws the transitions.
+// ackState is the next step of an ackJob. "The states of an ack" in docs/design/delivery.md has an example.
 type ackState uint8
 
 const (
