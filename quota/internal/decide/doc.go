@@ -1,5 +1,5 @@
 // Package decide is the Lua script that decides a request in Redis, and the data that Go exchanges with it.
-// docs/design/quotas.md follows a refused push through it and defines its terms.
+// docs/design/quotas.md explains the design.
 //
 // Start with main.lua. call.go declares the call and the reply, and stored.go the values kept in Redis. Both languages get
 // their layout from those structs: codec.go encodes them in Go, and luagen.go generates the Lua that reads and writes them.
