@@ -29,8 +29,6 @@ var (
 	groupLanguages = []string{"ts", "python", "go"}
 	// languageGuides have programs in one language only.
 	languageGuides = []string{"typescript", "python", "go-client"}
-	// typescriptPages show their programs in TypeScript, and name the other SDKs' calls in the text.
-	typescriptPages = []string{"migrating", "sdks"}
 	// guidesWithOwnTests have programs that depend on each other or on other servers; see TestInstallAndTestAnApplication,
 	// TestDjango, TestTracing and TestTokenGuideWithKeycloak.
 	guidesWithOwnTests = []string{"celery", "django", "testing-applications", "job-tracing", "company-tokens"}
@@ -107,13 +105,9 @@ func guidePrograms(t *testing.T) (programs []program) {
 			if !slices.ContainsFunc(group, func(p program) bool { return p.file != "" }) {
 				continue // excerpts, such as the settings of a Kafka client
 			}
-			languages := groupLanguages
-			if slices.Contains(typescriptPages, page) {
-				languages = []string{"ts"}
-			}
-			complete := slices.EqualFunc(group, languages, func(p program, language string) bool { return p.language == language })
+			complete := slices.EqualFunc(group, groupLanguages, func(p program, language string) bool { return p.language == language })
 			if !complete && !slices.Contains(languageGuides, page) {
-				t.Errorf("%s: the group of %s must have one program in each of %v, in this order", page, group[0].file, languages)
+				t.Errorf("%s: the group of %s must have one program in each of %v, in this order", page, group[0].file, groupLanguages)
 			}
 			for _, p := range group {
 				switch {
