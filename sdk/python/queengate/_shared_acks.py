@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 from ._clock import now
@@ -11,6 +12,7 @@ from ._errors import QueengateError, UnavailableError
 from ._lease import Lease
 from ._retry import ONLY_429
 from ._subscription import Subscription
+from ._tokens import RecentToken
 
 _SHARE_ABOVE_WORKERS = 4
 _MIN_CALLS, _MAX_CALLS = 16, 128  # that fill a request; a response brings at most 128 leases
@@ -28,6 +30,7 @@ class SharedAcks:
         self._coalescer = Coalescer(self._send, min(max((sub.concurrency + 1) // 2, _MIN_CALLS), _MAX_CALLS))
         self._pops_to_skip = 0
         self._alone_until = 0.0
+        self._token = RecentToken(sub.transport.tokens) if sub.transport.tokens else None
 
     async def complete(self, lease: Lease) -> _Result | Overdue:
         """Sends a completion, and repeats it only after a 429. Returns the next lease and the error; both can be set.
@@ -69,8 +72,9 @@ class SharedAcks:
             self._pops_to_skip -= 1
             query = ""
         try:
-            await send_acks(sub.transport, acks, lease_retry(sub.transport, leases, ONLY_429), query, receive,
-                            on_overdue if query else None, sub.lost_pops.add if query else None)
+            with self._token.for_request() if self._token and len(leases) > 1 else nullcontext():
+                await send_acks(sub.transport, acks, lease_retry(sub.transport, leases, ONLY_429), query, receive,
+                                on_overdue if query else None, sub.lost_pops.add if query else None)
         except QueengateError as error:
             failure = error
             if error.status == 413 and len(leases) > 1:

@@ -25,6 +25,7 @@ _QUIET_SECONDS = 10  # for which a refused token, and a replacement that has nev
 _PATIENCE_SECONDS = 30  # for which a consumer's request outlasts 401. A gateway needs up to 10 to learn a new signing key
 _PROBE_SECONDS = 3  # how often one of a client's refused requests is sent again
 _FIRST_WAIT_SECONDS = 1.0
+_REUSE_SECONDS = 0.1
 
 
 @dataclass(slots=True)
@@ -104,6 +105,8 @@ class TokenSource:
             return held.token
         if not (held and held.callers):
             token: str = await _call(self._get)
+            if held:
+                held.token = token
             return token
         tokens = {await asyncio.create_task(_call(self._get), context=caller) for caller in held.callers}
         if len(tokens) == 1:
@@ -175,6 +178,22 @@ class TokenSource:
         if left <= 0 and self._refused_at >= self._probed_at:
             self._probed_at = now()
         return left
+
+
+class RecentToken:
+    """Lets a busy consumer's requests reuse a token briefly, because calling a blocking key function switches threads twice."""
+
+    def __init__(self, source: TokenSource) -> None:
+        self._source = source
+        self._first = HeldToken(source)  # of the request that last called the key function
+        self._until = 0.0
+
+    def for_request(self) -> HeldToken:
+        if self._first.token and now() < self._until:
+            return HeldToken(self._source, self._first.token)
+        self._first = HeldToken(self._source, used=True)
+        self._until = now() + _REUSE_SECONDS
+        return self._first
 
 
 class Credential:

@@ -6,10 +6,12 @@ import contextvars
 import itertools
 import threading
 import unittest
+from unittest import mock
 
 from aiohttp import test_utils, web
 
 from queengate import AsyncQueengate, AuthenticationError, Item, Queengate, UnavailableError
+from queengate._tokens import Credential, RecentToken, TokenSource
 
 UNIQUE = {"transaction_id": "a", "dedup_until": "started"}
 
@@ -209,3 +211,29 @@ class TokenTest(unittest.IsolatedAsyncioTestCase):
         sent = [(token, payload) for token, payloads in self.requests if token != "expired" for payload in payloads]
         self.assertEqual(sorted(sent), sorted(zip(users, users)))
         self.assertTrue(blocking or any(len(payloads) > 1 for _, payloads in self.requests))
+
+
+class RecentTokenTest(unittest.IsolatedAsyncioTestCase):
+    def setUp(self):
+        numbers = itertools.count(1)
+        self.source = TokenSource(lambda: f"token-{next(numbers)}", None, 5)
+        self.clock = self.enterContext(mock.patch("queengate._tokens.now", return_value=1000.0))
+
+    async def request(self, recent, refused=()):
+        """Returns the token that the server accepts."""
+        credential = Credential(None, self.source)
+        with recent.for_request():
+            while (token := await credential.next(5)) in refused:
+                self.assertTrue(credential.should_renew(AuthenticationError("no", code="unauthorized", status=401)))
+        return token
+
+    async def test_it_is_reused_only_briefly_and_by_one_consumer(self):
+        recent, other = RecentToken(self.source), RecentToken(self.source)
+        self.assertEqual([await self.request(user) for user in (recent, other, recent)], ["token-1", "token-2", "token-1"])
+        self.clock.return_value += 0.2
+        self.assertEqual(await self.request(recent), "token-3")
+
+    async def test_it_is_replaced_if_it_expires_meanwhile(self):
+        recent = RecentToken(self.source)
+        await self.request(recent)
+        self.assertEqual(await self.request(recent, refused=["token-1"]), "token-2")
