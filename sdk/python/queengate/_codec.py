@@ -57,12 +57,16 @@ RAW_JSON: Codec = _RawJson()
 """Payloads are strings of JSON text, sent and returned unchanged."""
 
 
+class ValidJson(str):
+    """Text that the SDK itself has encoded, and that therefore needs no check."""
+
+
 def encode_payload(codec: Codec, value: object) -> bytes:
     try:
         text = codec.dumps(value)
         if isinstance(text, bytes):
             text = text.decode()
-        if codec is not JSON:
+        if codec is not JSON and not isinstance(text, ValidJson):
             _scanner.decode(text)  # anything but one JSON value would alter the request around it
         return text.encode()
     except (TypeError, ValueError, RecursionError) as error:

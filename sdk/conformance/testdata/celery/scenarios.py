@@ -84,7 +84,7 @@ class Messages(Scenario):
         stored = self.queue.fetch(0).records[0].data
         self.assertEqual((stored["task"], stored["body"][0]), ("shop.describe", ["Zoë"]))
         values = [2**200, float("nan"), -0.0, 1e300, "\0 \ud800 😀", {"data": 1, "payload": {"value": 2}}, uuid.uuid4(),
-                  datetime(2030, 1, 2), json.loads("[" * 60 + "]" * 60)]
+                  datetime(2030, 1, 2), json.loads("[" * 60 + "]" * 60), {"a, b": "c: d"}, "C:\\users, \0"]
         cases = [(value, options) for value in values
                  for options in ({}, {"countdown": 0.2}, {"serializer": "pickle"}, {"compression": "zlib"})]
         cases.append((b"\xff\0", {"serializer": "msgpack"}))

@@ -7,6 +7,8 @@ from typing import Any
 
 from kombu.utils import json as typed_json  # also encodes dates, UUIDs and decimals
 
+from .._codec import ValidJson
+
 Envelope = dict[str, Any]
 """A message as kombu's virtual transports pass it around. Its `body` is the serializer's text or bytes."""
 
@@ -23,25 +25,33 @@ def encode(envelope: Envelope) -> str:
     body, encoding = _encode_body(envelope["body"])
     # Lists of messages show only the start of a payload.
     summary = ("task",) if encoding == "json" else ("task", *_REPRS)
-    stored = {
-        **{name: headers[name] for name in summary if name in headers},
-        "body": body, "headers": headers,
-        "content-type": envelope.get("content-type"), "content-encoding": envelope.get("content-encoding"),
+    head = {name: headers[name] for name in summary if name in headers}
+    tail = {
+        "headers": headers, "content-type": envelope.get("content-type"), "content-encoding": envelope.get("content-encoding"),
         "properties": {**envelope["properties"], "body_encoding": encoding},
     }
-    return str(typed_json.dumps(stored, ensure_ascii=False, separators=(",", ":")))
+    before_body = _compact({**head, "body": None}).removesuffix("null}")
+    after_body = _compact(tail).removeprefix("{")
+    return ValidJson(f"{before_body}{body},{after_body}")
 
 
-def _encode_body(body: str | bytes) -> tuple[object, str]:
+def _compact(value: object) -> str:
+    return str(typed_json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")))
+
+
+def _encode_body(body: str | bytes) -> tuple[str, str]:
+    """Returns the body's stored form as JSON text, and the name of that form."""
     if not isinstance(body, str):
-        return base64.b64encode(body).decode(), "base64"
+        return _compact(base64.b64encode(body).decode()), "base64"
     with suppress(ValueError, RecursionError):
         value = json.loads(body)
-        if "\\ud" in body:
-            json.dumps(value, ensure_ascii=False).encode()  # raises for a lone surrogate
-        if json.dumps(value, allow_nan=False) == body and _fits_depth(value, _MAX_DEPTH):  # so decode restores every byte
-            return value, "json"
-    return body, "utf-8"
+        # NUL, which no JSON string contains, stands for the optional spaces. One encoding then gives the text with and without them.
+        marked = json.dumps(value, allow_nan=False, separators=(",\0", ":\0"))
+        if marked.replace("\0", " ") == body and _fits_depth(value, _MAX_DEPTH):  # so decode restores every byte
+            text = _compact(value) if "\\u" in body else marked.replace("\0", "")
+            text.encode()  # raises for a lone surrogate
+            return text, "json"
+    return _compact(body), "utf-8"
 
 
 def _fits_depth(value: object, levels: int) -> bool:
