@@ -326,7 +326,7 @@ export interface QueueOptions {
   retryLimit: number;
   /** Expired leases after which a message becomes a dead letter; 0 for no limit. It ends crash loops. */
   maxDeliveries: number;
-  /** The delay after a first failure, doubled for each further one. It applies to consumers with `backoff: false`. */
+  /** The delay after a first failure, doubled for each further one. A consumer's own `backoff` replaces it. */
   retryBackoffMs: number;
   retryBackoffMaxMs: number;
   /** Seconds that a lease lasts if the pop does not choose. This SDK always chooses. */
