@@ -90,6 +90,10 @@ func (w *world) pollingCost(ctx context.Context) (figures []figure, _ error) {
 		figures = append(figures, figure{name, "cores", cpu.Seconds() / time.Since(began).Seconds(), 0, target})
 		return err
 	}
+	// It comes first, so that any remaining upkeep is not counted as a route's cost.
+	if err := add("no polling", 0, func() error { return settle(ctx, pollFor) }); err != nil {
+		return nil, err
+	}
 	for _, r := range polledRoutes {
 		err := add("polling the "+r.name, 0.05, func() error {
 			_, _, err := w.gateway.pollEverySecond(ctx, r.path)
@@ -99,8 +103,7 @@ func (w *world) pollingCost(ctx context.Context) (figures []figure, _ error) {
 			return nil, err
 		}
 	}
-	err := add("no polling", 0, func() error { return settle(ctx, pollFor) })
-	return figures, err
+	return figures, nil
 }
 
 // largeQueue polls the statistics, and then leaves the system alone.

@@ -26,8 +26,8 @@ const (
 	largeTenant = 5000
 	// slowResponse is the computing time from which a response is kept: 3% of a core if it is polled every second.
 	slowResponse = 30 * time.Millisecond
-	// reuseFactor times its computing time is how long a response is used, so a poller costs about 3% of a core too.
-	reuseFactor = 30
+	// reuseFactor times its computing time is how long a response is used, so a poller costs about 2% of a core.
+	reuseFactor = 50
 	maxReuse    = time.Minute
 	// backgroundResponse is the computing time from which no request waits for a kept response to be replaced.
 	backgroundResponse = 250 * time.Millisecond

@@ -113,7 +113,7 @@ func TestAResponseThatARequestComputedDuringAChangeIsNotReused(t *testing.T) {
 	})
 }
 
-func TestPollingEverySecondComputesForAThirtiethOfTheTime(t *testing.T) {
+func TestPollingEverySecondComputesForAFiftiethOfTheTime(t *testing.T) {
 	t.Parallel()
 	for _, cost := range []time.Duration{slowResponse, 200 * time.Millisecond, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -128,7 +128,7 @@ func TestPollingEverySecondComputesForAThirtiethOfTheTime(t *testing.T) {
 				poll()
 				time.Sleep(time.Second)
 			}
-			if share := busy.Seconds() / time.Since(began).Seconds(); share < 0.025 || share > 1.0/30 {
+			if share := busy.Seconds() / time.Since(began).Seconds(); share < 0.014 || share > 1.0/50 {
 				t.Errorf("a response that takes %v is computed for %.3f of the time", cost, share)
 			}
 		})
