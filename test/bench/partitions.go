@@ -15,6 +15,8 @@ import (
 const (
 	// pollFor outlasts the reuse of a response, so that some poll finds it due.
 	pollFor = 75 * time.Second
+	// costFor spans several such reuses. In a shorter time, one response more or less changes the average by a third.
+	costFor = 3 * time.Minute
 	// quietFor includes the garbage collection that the runtime forces every two minutes.
 	quietFor = 2 * time.Minute
 )
@@ -96,7 +98,7 @@ func (w *world) pollingCost(ctx context.Context) (figures []figure, _ error) {
 	}
 	for _, r := range polledRoutes {
 		err := add("polling the "+r.name, 0.05, func() error {
-			_, _, err := w.gateway.pollEverySecond(ctx, r.path)
+			_, _, err := w.gateway.pollEverySecond(ctx, r.path, costFor)
 			return err
 		})
 		if err != nil {
@@ -111,7 +113,7 @@ func (w *world) largeQueue(ctx context.Context) ([]figure, error) {
 	figures := make([]figure, 2*len(polledRoutes))
 	err := workers(len(polledRoutes), func(i int) error {
 		r := polledRoutes[i]
-		first, slowest, err := w.gateway.pollEverySecond(ctx, r.path)
+		first, slowest, err := w.gateway.pollEverySecond(ctx, r.path, pollFor)
 		figures[2*i] = figure{r.name + ", first response", "s", first.Seconds(), 0, 0}
 		figures[2*i+1] = figure{r.name + ", slowest later response", "s", slowest.Seconds(), 0, 1}
 		return err
@@ -149,8 +151,8 @@ func (w *world) awaitUpkeep(ctx context.Context) error {
 	}
 }
 
-// pollEverySecond returns how long the first response took, and the slowest of those in the pollFor after it.
-func (t *target) pollEverySecond(ctx context.Context, path string) (first, slowest time.Duration, err error) {
+// pollEverySecond returns how long the first response took, and the slowest of those in the period after it.
+func (t *target) pollEverySecond(ctx context.Context, path string, period time.Duration) (first, slowest time.Duration, err error) {
 	c, err := t.dial()
 	if err != nil {
 		return 0, 0, err
@@ -167,7 +169,7 @@ func (t *target) pollEverySecond(ctx context.Context, path string) (first, slowe
 		_, err = poll()
 	}
 	first = time.Since(began)
-	for end := time.Now().Add(pollFor); err == nil && time.Now().Before(end); {
+	for end := time.Now().Add(period); err == nil && time.Now().Before(end); {
 		var took time.Duration
 		if err = settle(ctx, time.Second); err == nil {
 			took, err = poll()
