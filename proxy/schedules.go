@@ -210,7 +210,7 @@ func (g tickPusher) Stored(ctx context.Context, c *plans.Cluster, t schedule.Tic
 	}
 	for range tickSearchSteps {
 		var page wire.SearchPage
-		err := g.cells.Read(ctx, c, "/api/v1/messages/search?"+query.Encode(), &page)
+		_, err := g.cells.Read(ctx, c, "/api/v1/messages/search?"+query.Encode(), &page)
 		found := len(page.Matches) > 0
 		if err != nil || found || page.NextCursor == nil {
 			return found, err

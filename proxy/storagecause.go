@@ -53,7 +53,7 @@ func (g *Gateway) findStorageCause(c *plans.Cluster) (cause storageCause, err er
 	ctx, cancel := context.WithTimeout(context.Background(), storageCauseTimeout)
 	defer cancel()
 	var list struct{ Queues []listedQueue }
-	if err := g.cells.Read(ctx, c, "/api/v1/resources/queues", &list); err != nil {
+	if _, err := g.cells.Read(ctx, c, "/api/v1/resources/queues", &list); err != nil {
 		return cause, err
 	}
 	for _, q := range list.Queues {
@@ -64,7 +64,8 @@ func (g *Gateway) findStorageCause(c *plans.Cluster) (cause storageCause, err er
 	var reads errgroup.Group
 	for i, name := range names {
 		reads.Go(func() error {
-			return g.cells.Read(ctx, c, "/api/v1/resources/queues/"+url.PathEscape(name)+"/storage", &reports[i])
+			_, err := g.cells.Read(ctx, c, "/api/v1/resources/queues/"+url.PathEscape(name)+"/storage", &reports[i])
+			return err
 		})
 	}
 	err = reads.Wait()

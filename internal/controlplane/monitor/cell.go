@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
@@ -141,7 +142,8 @@ func (cell *cell) checkLevels(ctx context.Context, due []*cluster) (clusterLevel
 func (cell *cell) checkCluster(ctx context.Context, c *cluster, levels clusterLevels) error {
 	asking, cancel := context.WithTimeout(ctx, 3*cellTimeout)
 	defer cancel()
-	began, read := cell.now(), cell.reader(asking, c.Cluster)
+	var age time.Duration
+	began, read := cell.now(), cell.readerWithAge(asking, c.Cluster, &age)
 	queues, err := findings.ReadQueues(read)
 	listed, withExpiries := err == nil, !c.expiriesDueAt.After(began)
 	var found observed
@@ -154,7 +156,8 @@ func (cell *cell) checkCluster(ctx context.Context, c *cluster, levels clusterLe
 		err = errors.Join(err, cell.saveReading(ctx, c.Cluster, found, &queues, levels))
 	}
 
-	c.backlog = err != nil || queues.Backlog
+	c.readAt = began.Add(-age)
+	c.backlog = err != nil || queues.Backlog || c.readAt.Before(c.activeAt)
 	c.scheduleAfter(began, ended, queues.Rows, c.backlog || !c.skipped && !levels.complete)
 	if _, ok := found[fromRetention]; ok {
 		c.expiriesDueAt = began.Add(cell.clock().span(slowChecks))

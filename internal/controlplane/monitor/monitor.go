@@ -35,7 +35,7 @@ const (
 
 // Cells sends requests to the brokers. *cells.Client implements it, and documents the methods.
 type Cells interface {
-	Read(ctx context.Context, c *plans.Cluster, path string, out any) error
+	Read(ctx context.Context, c *plans.Cluster, path string, out any) (age time.Duration, err error)
 	Levels(ctx context.Context, cell string, tenants []uuid.UUID, each func(tenant uuid.UUID, limit string, level int64)) error
 	StorageChanges(ctx context.Context, cell string, since usagewire.Cursor) (usagewire.Changes, error)
 	Maintenance(ctx context.Context, cell string, change wire.CellMaintenance) (wire.CellMaintenance, error)

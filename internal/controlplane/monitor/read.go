@@ -60,7 +60,16 @@ func (m *Monitor) Attention(ctx context.Context, c *plans.Cluster) (findings.Att
 }
 
 func (m *Monitor) reader(ctx context.Context, c *plans.Cluster) findings.Reader {
-	return func(path string, out any) error { return m.opts.Cells.Read(ctx, c, path, out) }
+	return m.readerWithAge(ctx, c, new(time.Duration))
+}
+
+// readerWithAge keeps the age of the oldest response in oldest. A broker reuses the statistics of a large cluster.
+func (m *Monitor) readerWithAge(ctx context.Context, c *plans.Cluster, oldest *time.Duration) findings.Reader {
+	return func(path string, out any) error {
+		age, err := m.opts.Cells.Read(ctx, c, path, out)
+		*oldest = max(*oldest, age)
+		return err
+	}
 }
 
 // readSwitches returns what it knows even after an error.

@@ -35,7 +35,7 @@ type cluster struct {
 	dueAt, pauseUntil time.Time
 	expiriesDueAt     time.Time   // the earliest time to read its retention history again
 	changed           bool        // since the last check
-	backlog           bool        // at the last reading, or that has failed
+	backlog           bool        // at the last reading, or that has failed or was older than the last activity
 	skipped           bool        // its findings could not be checked at the last reading
 	inFlight          atomic.Bool // checkCostly is reading it
 }
@@ -53,7 +53,7 @@ func (c *cluster) readBy(t time.Time) {
 
 // scheduleAfter sets the time of the next reading. With unfinished work, a finding can arise by time alone.
 func (c *cluster) scheduleAfter(began, now time.Time, rows int64, unfinished bool) {
-	c.readAt, c.dueAt = began, now.Add(quietInterval/2+rand.N(quietInterval/2))
+	c.dueAt = now.Add(quietInterval/2 + rand.N(quietInterval/2))
 	c.pauseUntil = now.Add(min(max(time.Duration(rows)*pausePerRow, now.Sub(began)*pauseFactor), maxCostPause))
 	if unfinished {
 		c.readBy(now.Add(now.Sub(c.activeAt) / 2))

@@ -76,6 +76,26 @@ func TestChangeWithoutASignIsFoundWithinAnHour(t *testing.T) {
 	h.want("data->>'state'", "firing")
 }
 
+func TestAResponseFromBeforeAChangeIsReadAgain(t *testing.T) {
+	w := newWorld(t)
+	h, m := w.listen(w.acme, "{alert.dead_letters}"), w.gateway()
+	w.query(`SELECT queengate.set_webhook_thresholds($1, '{"dead_letters":0}')`, h.id)
+	w.pass(1, m)
+	w.age = 5 * time.Second // the broker shows a change, but reuses its statistics
+	w.pass(1, m)
+	w.quiet, w.age = true, interval+5*time.Second
+	w.pass(1, m)
+	w.queues, w.age = deadLetters(1), 5*time.Second
+	w.pass(1, m)
+	h.want("data->>'state'", "firing")
+
+	w.pass(5*slowChecks, m) // the finding for the dead letter settles
+	clear(w.reads)
+	if w.pass(slowChecks, m); w.reads["acme"] > 0 {
+		t.Errorf("a response from after the change was followed by %d readings", w.reads["acme"])
+	}
+}
+
 func TestFullStorageIsReportedBesideItsQuotaEvents(t *testing.T) {
 	w := newWorld(t)
 	h, m := w.hook(w.acme), w.gateway()

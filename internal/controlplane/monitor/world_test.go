@@ -52,6 +52,7 @@ type world struct {
 
 	groups, queues, expired string
 	serve                   func(cluster, path string) string // replaces those
+	age                     time.Duration                     // of every response
 	storage                 int64
 	switches                wire.CellMaintenance // of the cell eu
 	down, moved, quiet      bool                 // quiet: no storage changes
@@ -148,9 +149,9 @@ func respond(path, groups, queues, expired string) string {
 	return "{}"
 }
 
-func (w *world) Read(_ context.Context, c *plans.Cluster, path string, out any) error {
+func (w *world) Read(_ context.Context, c *plans.Cluster, path string, out any) (time.Duration, error) {
 	if err := w.request(routeOf(path), c.Slug); err != nil {
-		return err
+		return 0, err
 	}
 	body := respond(path, "[]", "", "")
 	if w.serve != nil {
@@ -158,7 +159,7 @@ func (w *world) Read(_ context.Context, c *plans.Cluster, path string, out any) 
 	} else if c.ID == w.acme {
 		body = respond(path, cmp.Or(w.groups, `[{"name":"g","queue":"q"}]`), cmp.Or(w.queues, `{"name":"q","messages":{"deadLetter":0}}`), w.expired)
 	}
-	return json.Unmarshal([]byte(body), out)
+	return w.age, json.Unmarshal([]byte(body), out)
 }
 
 func (w *world) Maintenance(_ context.Context, cell string, none wire.CellMaintenance) (wire.CellMaintenance, error) {
