@@ -29,6 +29,9 @@ const (
 	// reuseFactor times its computing time is how long a response is used, so a poller costs about 2% of a core.
 	reuseFactor = 50
 	maxReuse    = time.Minute
+	// graceFactor times its computing time is how much longer a response is kept, to be served while it is replaced. A caller that polls
+	// less often waits for a new one.
+	graceFactor = 10
 	// backgroundResponse is the computing time from which no request waits for a kept response to be replaced.
 	backgroundResponse = 250 * time.Millisecond
 	// maxBytes bounds all kept responses. fair.Budget divides it among tenants.
@@ -247,7 +250,7 @@ func (c *Cache) replaceLocked(tenant uuid.UUID, uri string, e *entry) {
 	c.tenants[tenant][uri] = e
 	reuse := min(e.took*reuseFactor, maxReuse)
 	e.refresh = time.Now().Add(reuse)
-	e.expiry = time.AfterFunc(2*reuse, func() { c.remove(tenant, uri, e) })
+	e.expiry = time.AfterFunc(reuse+min(e.took*graceFactor, maxReuse), func() { c.remove(tenant, uri, e) })
 }
 
 // remove drops e, unless it has been replaced.

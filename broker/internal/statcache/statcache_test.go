@@ -73,9 +73,13 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 		// A failed refresh is logged, and the next request waits for its own.
 		expect(maxReuse+time.Second, "4", 0)
 		expect(2*cost, "6", cost)
+		synctest.Wait()
 		if !strings.Contains(log.String(), "panic: a bug") {
 			t.Errorf("the log is %q", log.String())
 		}
+
+		// A caller that polls rarely gets a new response.
+		expect(maxReuse+11*cost, "7", cost)
 	})
 }
 
