@@ -8,6 +8,7 @@ from typing import Any
 from kombu.utils import json as typed_json  # also encodes dates, UUIDs and decimals
 
 from .._codec import ValidJson
+from .._errors import invalid
 
 Envelope = dict[str, Any]
 """A message as kombu's virtual transports pass it around. Its `body` is the serializer's text or bytes."""
@@ -30,8 +31,11 @@ def encode(envelope: Envelope) -> str:
         "headers": headers, "content-type": envelope.get("content-type"), "content-encoding": envelope.get("content-encoding"),
         "properties": {**envelope["properties"], "body_encoding": encoding},
     }
-    before_body = _compact({**head, "body": None}).removesuffix("null}")
-    after_body = _compact(tail).removeprefix("{")
+    try:
+        before_body = _compact({**head, "body": None}).removesuffix("null}")
+        after_body = _compact(tail).removeprefix("{")
+    except ValueError as error:
+        raise invalid(f"cannot encode the task's headers: {error}") from error
     return ValidJson(f"{before_body}{body},{after_body}")
 
 
@@ -45,7 +49,7 @@ def _encode_body(body: str | bytes) -> tuple[str, str]:
         return _compact(base64.b64encode(body).decode()), "base64"
     with suppress(ValueError, RecursionError):
         value = json.loads(body)
-        # NUL, which no JSON string contains, stands for the optional spaces. One encoding then gives the text with and without them.
+        # NUL, which no JSON string contains, marks the optional spaces, so one encoding gives the text with and without them.
         marked = json.dumps(value, allow_nan=False, separators=(",\0", ":\0"))
         if marked.replace("\0", " ") == body and _fits_depth(value, _MAX_DEPTH):  # so decode restores every byte
             text = _compact(value) if "\\u" in body else marked.replace("\0", "")
