@@ -102,7 +102,12 @@ func TestAnAdminKeyCannotRecoverErrorTexts(t *testing.T) {
 		testkit.Eventually(t, time.Minute, "the purge in "+path, func() bool {
 			return strings.Contains(string(c.call(t, "GET", path, nil, auditor).body), quotedPayload)
 		})
-		body := string(c.call(t, "GET", path, nil, admin).body)
+		var body string
+		// Another test's open transaction can hide the feed's last second again.
+		testkit.Eventually(t, time.Minute, "the admin's view of "+path, func() bool {
+			body = string(c.call(t, "GET", path, nil, admin).body)
+			return strings.Contains(body, "signature=")
+		})
 		if strings.Contains(body, quotedPayload) || !strings.Contains(body, "signature="+wire.ErrorWithheld) {
 			t.Errorf("%s: got %s, want the purge without its signature", path, body)
 		}
