@@ -116,7 +116,7 @@ func TestReleasedGatewayTakesTurnsWithTheMonitor(t *testing.T) {
 	old.Binary = rel.server()
 	stack.StartServers(t, old)
 	c := s.newCluster(t, `{}`)
-	// Only the delivery log is read, and a private address is never called.
+	// Only the delivery log is read. A private address is never called, so the webhook may come to count as failing.
 	s.asOperator(t).want(201, "POST /clusters/"+c.slug+"/webhooks", m{
 		"url": "https://localhost:1", "events": []string{"finding.opened", "finding.resolved", "alert.dead_letters"},
 		"thresholds": m{"dead_letters": 0},
@@ -139,7 +139,7 @@ func TestReleasedGatewayTakesTurnsWithTheMonitor(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "three events, and then 20 more turns", func() bool {
 		noError(t, s.db.QueryRow(t.Context(), `SELECT (SELECT coalesce(max(fence), 0) FROM queengate.leases WHERE task = 'finding_checks'),
 			array_to_string(ARRAY(SELECT concat_ws(' ', type, data->>'kind')
-				FROM queengate.webhook_deliveries ORDER BY 1), ', ')`).Scan(&turn, &events))
+				FROM queengate.webhook_deliveries WHERE data->>'kind' IS DISTINCT FROM 'failing_webhook' ORDER BY 1), ', ')`).Scan(&turn, &events))
 		if strings.Count(events, ",") < 2 {
 			reportedAt = turn
 		}
