@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from ._clock import now
@@ -71,8 +71,11 @@ class SharedAcks:
         if self._pops_to_skip and len(leases) == 1 and len(acks) <= _SMALL_ACK:
             self._pops_to_skip -= 1
             query = ""
+        token: AbstractContextManager[object] = nullcontext()
+        if self._token and len(leases) > 1:
+            token = self._token.for_request()
         try:
-            with self._token.for_request() if self._token and len(leases) > 1 else nullcontext():
+            with token:
                 await send_acks(sub.transport, acks, lease_retry(sub.transport, leases, ONLY_429), query, receive,
                                 on_overdue if query else None, sub.lost_pops.add if query else None)
         except QueengateError as error:
