@@ -23,7 +23,7 @@ func TestStatusCoversTheFleet(t *testing.T) {
 		for _, at := range []time.Time{start, later} {
 			serving.CountRefusal(c, refused(t, serving, c, push(5), at, wire.RateLimited, plans.LimitMessages), at)
 		}
-		refused(t, serving, c, push(5), later, wire.RateLimited, plans.LimitMessages) // its caller does not send this one
+		_ = refused(t, serving, c, push(5), later, wire.RateLimited, plans.LimitMessages) // its caller does not send this one
 		if serving.fleet() != nil {
 			serving.fleet().flushRefusals()
 			heard(serving)

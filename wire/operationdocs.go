@@ -113,15 +113,41 @@ var operationDocs = map[Op]operationDoc{
 	OpGetMessageAt:   {"guides/incidents", "not_found", "Returns the message at an offset of the partition with this `partitionId`, such as a match of a search."},
 	OpSearchMessages: {"guides/incidents", "", "A message id is found at once. Anything else is a scan, of which one request reads about 8 MiB: repeat it with `cursor` until `nextCursor` is null."},
 
-	OpListDeadLetters:   {"guides/failing-jobs#list-dead-letters", "", "Returns the messages that a consumer group rejected or gave up on, each with its error."},
-	OpDeleteMessage:     {"guides/failing-jobs#purge", "not_found", "Deletes the dead letters of the message with this `partitionId` and `transactionId`, for all groups unless you name one. If several jobs had that id, `id` selects one dead letter. It cannot delete a message from a queue."},
-	OpRetryMessage:      {"guides/failing-jobs#replay-one", "not_found", "Replays the newest dead letter of the message with this `partitionId` and `transactionId`."},
-	OpDeadLetterMessage: {"guides/incidents", "not_found conflict", "Unblocks a partition by making a group's next message a dead letter. Name it by `partitionId` and `transactionId`, and set `force` if a consumer holds it."},
-	OpPurgeDeadLetters:  {"guides/failing-jobs#purge", "", "Deletes the dead letters that match the filters, for up to 15 seconds. Repeat the request while `more` is true."},
-	OpRedrive:           {"guides/failing-jobs#redrive-many", "quota_exceeded", "Starts a bulk replay, which replays the matching dead letters on the server, oldest first. A cluster can run four at once."},
-	OpListRedrives:      {"guides/failing-jobs#redrive-many", "", "Returns running and ended bulk replays, with their progress."},
-	OpRedriveStatus:     {"guides/failing-jobs#redrive-many", "not_found", "Poll this until `state` is no longer `running`. If the bulk replay has failed, `errorMessage` says why."},
-	OpCancelRedrive:     {"guides/failing-jobs#redrive-many", "not_found", "Stops a running bulk replay. The messages that it has already replayed stay in their queue."},
+	OpListDeadLetters: {
+		"guides/failing-jobs#list-dead-letters", "",
+		"Returns the messages that a consumer group rejected or gave up on, each with its error.",
+	},
+	OpDeleteMessage: {
+		"guides/failing-jobs#purge", "not_found",
+		"Deletes the dead letters of the message with this `partitionId` and `transactionId`, for all groups unless you name one. If " +
+			"several jobs had that id, `id` selects one dead letter. It cannot delete a message from a queue.",
+	},
+	OpRetryMessage: {
+		"guides/failing-jobs#replay-one", "not_found",
+		"Replays the newest dead letter of the message with this `partitionId` and `transactionId`.",
+	},
+	OpDeadLetterMessage: {
+		"guides/incidents", "not_found conflict",
+		"Unblocks a partition by making a group's next message a dead letter. Name it by `partitionId` and `transactionId`, and set " +
+			"`force` if a consumer holds it.",
+	},
+	OpPurgeDeadLetters: {
+		"guides/failing-jobs#purge", "",
+		"Deletes the dead letters that match the filters, for up to 15 seconds. Repeat the request while `more` is true.",
+	},
+	OpRedrive: {
+		"guides/failing-jobs#redrive-many", "quota_exceeded",
+		"Starts a bulk replay, which replays the matching dead letters on the server, oldest first. A cluster can run four at once.",
+	},
+	OpListRedrives: {"guides/failing-jobs#redrive-many", "", "Returns running and ended bulk replays, with their progress."},
+	OpRedriveStatus: {
+		"guides/failing-jobs#redrive-many", "not_found",
+		"Poll this until `state` is no longer `running`. If the bulk replay has failed, `errorMessage` says why.",
+	},
+	OpCancelRedrive: {
+		"guides/failing-jobs#redrive-many", "not_found",
+		"Stops a running bulk replay. The messages that it has already replayed stay in their queue.",
+	},
 	OpReplayDeadLetter: {
 		"guides/failing-jobs#replay-one", "not_found",
 		"Moves a dead letter to the end of its partition, for the group that gave it up. " +
