@@ -177,6 +177,8 @@ class Settings(Scenario):
         self.assertEqual(self.counts(), {"waiting": 1})
 
     def mistakes(self):
+        with self.assertRaisesRegex(OperationalError, "cannot encode"):
+            add.apply_async([1, 2], time_limit=float("inf"))
         for settings, kind, text in [
             ({"broker_url": URL.replace("://:", "://")}, ImproperlyConfigured, "colon before the key"),
             ({"broker_url": URL.replace("+http", "")}, ImproperlyConfigured, "without TLS"),
@@ -187,8 +189,6 @@ class Settings(Scenario):
             with self.assertRaisesRegex(kind, text) as caught:
                 Celery(changes={**settings, "broker_connection_timeout": PATIENCE}).send_task("shop.add")
             self.assertNotIn(os.environ["KEY"], str(caught.exception))
-        with self.assertRaisesRegex(OperationalError, "cannot encode"):
-            add.apply_async([1, 2], time_limit=float("inf"))
 
     def connections_leave_nothing_behind(self):
         worker = self.worker()
