@@ -23,10 +23,15 @@ const releasePath = "/lost-pops"
 func pollResponseLost(lose fault) func(*session) {
 	return func(s *session) {
 		s.seed("other", "running")
-		var lost atomic.Bool
+		var lostID atomic.Value
 		s.inject("/pop", always, func(x *exchange, forward func()) {
+			id := x.requestHeader.Get(wire.HeaderPopID)
+			if s.sdk.Partial && lostID.Load() == id { // Deno and Bun resend the pop, and report only a failure of that request
+				lose(x, func() {})
+				return
+			}
 			forward()
-			if strings.Contains(x.response, `"lost"`) && !lost.Swap(true) {
+			if strings.Contains(x.response, `"lost"`) && lostID.CompareAndSwap(nil, id) {
 				lose(x, func() {})
 			}
 		})

@@ -96,7 +96,7 @@ var scenarios = []scenario{
 	{"lost pop: degraded response", pollResponseLost(degraded), slow},
 	{"lost pop: aborted by a stop", stopAbortsResponse, everyRuntime},
 	{"lost pop: broker killed", brokerKilledDuringDelivery, slow},
-	{"lost pop: up killed", upKilledDuringDelivery, slow},
+	{"lost pop: up killed", upKilledDuringDelivery, everyRuntime | slow},
 
 	{"late: ack response", slowAckResponse(false), everyRuntime},
 	{"late: ack response and its repeat", slowAckResponse(true), slow},

@@ -48,6 +48,9 @@ const requestChannel = isNodeFetch
   ? globals.process?.getBuiltinModule?.('node:diagnostics_channel').channel('undici:request:create')
   : undefined;
 
+/** The `fetch` of these runtimes silently sends a GET again if its pooled connection breaks. */
+export const resendsGets = 'Deno' in globals || 'Bun' in globals;
+
 /** Returns the dispatcher that the global `fetch` would use, if that is Node's own. The first `fetch` creates it. */
 export function nodeDispatcher(): Dispatcher | undefined {
   return isNodeFetch && globals.fetch === initialFetch ? globals[DISPATCHER] : undefined;

@@ -15,7 +15,7 @@ import {
 import { abortable, Connections, type HttpResponse, type Pending, type ResponseHeaders } from './http.js';
 import { checkOptions } from './options.js';
 import { Retry, retryAfterMs } from './retry.js';
-import { fetchIgnoresCaller } from './runtime.js';
+import { fetchIgnoresCaller, resendsGets } from './runtime.js';
 import { GENERAL_SLOTS, LEASE_SLOTS, Slots } from './slots.js';
 import { onAbort, sleep } from './time.js';
 import { CallToken, type HeldToken, TokenSource } from './token.js';
@@ -255,7 +255,7 @@ export class Transport {
       const reply = await this.#attempt(url, call, token, repeatable, tooLate, popId);
       if (!(reply instanceof QueengateError)) token?.accepted();
       const error = reply instanceof QueengateError ? reply : call.check?.(reply);
-      if (popId && (error ? error.outcome === 'unknown' : isDegraded(reply as Reply<T>))) call.onLost?.(popId);
+      if (popId && (error ? mayHaveLeased(error) : isDegraded(reply as Reply<T>))) call.onLost?.(popId);
       if (!error) return Object.assign(reply as Reply<T>, { unsure: retry.unsure });
       if (token?.shouldRenew(error)) continue;
       if ((call.onLost || call.underLease) && (await token?.waitOutRefusal(error, call.signal))) continue;
@@ -377,6 +377,11 @@ export class Transport {
 function gatewayDown({ code, status, requestId, message }: QueengateError): boolean {
   if (code === 'connection_failed') return message.startsWith(REQUEST_FAILED) && CONNECTION_ENDED.test(message);
   return code === 'invalid_response' && status >= 502 && status <= 504 && !requestId;
+}
+
+/** Where the runtime resends a pop, a refused connection may follow one that the gateway did accept. */
+function mayHaveLeased(error: QueengateError): boolean {
+  return error.outcome === 'unknown' || (resendsGets && gatewayDown(error));
 }
 
 /** Resolves to an error if the wait has failed. */
