@@ -437,7 +437,7 @@ func (e *engine) retain() {
 	e.must(err)
 }
 
-// replay moves a letter back to the end of its partition.
+// replay moves a letter to the end of another partition.
 func (e *engine) replay() {
 	if len(e.m.letters) == 0 {
 		return
@@ -453,6 +453,10 @@ func (e *engine) replay() {
 	}
 	if !x.text {
 		return // nothing to replay
+	}
+	// A copy in the letter's own partition is for its group alone. The model has no such offsets.
+	if l = e.some(); l == x.lane {
+		return
 	}
 	name := LetterPrefix + page[n].ID.String()
 	s := e.segmentOf(l.lane, name)
