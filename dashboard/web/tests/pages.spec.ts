@@ -52,7 +52,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     People: [markup],
     Notifications: ['Problems in my clusters'],
     'Audit log': ['Details'],
-    Settings: [markup],
+    Settings: [JSON.stringify(markup)], // a list of audiences quotes a name that has quotes
   };
   const operatorPages: Tour = {
     'Service overview': ['Traffic per cell'],
