@@ -15,7 +15,7 @@ import (
 const (
 	// pollFor outlasts the reuse of a response, so that some poll finds it due.
 	pollFor = 75 * time.Second
-	// costFor spans several such reuses. In a shorter time, one response more or less changes the average by a third.
+	// costFor spans several such reuses, so that the average depends little on one computed response.
 	costFor = 3 * time.Minute
 	// quietFor includes the garbage collection that the runtime forces every two minutes.
 	quietFor = 2 * time.Minute

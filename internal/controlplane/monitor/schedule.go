@@ -35,7 +35,7 @@ type cluster struct {
 	dueAt, pauseUntil time.Time
 	expiriesDueAt     time.Time   // the earliest time to read its retention history again
 	changed           bool        // since the last check
-	backlog           bool        // at the last reading, or that has failed or was older than the last activity
+	backlog           bool        // the last reading showed one, failed, or was older than the last activity
 	skipped           bool        // its findings could not be checked at the last reading
 	inFlight          atomic.Bool // checkCostly is reading it
 }

@@ -48,8 +48,7 @@ const requestChannel = isNodeFetch
   ? globals.process?.getBuiltinModule?.('node:diagnostics_channel').channel('undici:request:create')
   : undefined;
 
-/** The `fetch` of these runtimes silently sends a GET again if its pooled connection breaks. */
-export const resendsGets = 'Deno' in globals || 'Bun' in globals;
+export const isDenoOrBun = 'Deno' in globals || 'Bun' in globals;
 
 /** Returns the dispatcher that the global `fetch` would use, if that is Node's own. The first `fetch` creates it. */
 export function nodeDispatcher(): Dispatcher | undefined {
@@ -67,7 +66,7 @@ export function isDispatcherMocked(): boolean {
  */
 export function fetchIgnoresCaller(messagesCarryTrace: boolean): boolean {
   if (globals.fetch !== initialFetch) return false;
-  return isNodeFetch ? messagesCarryTrace || !requestChannel?.hasSubscribers : 'Deno' in globals || 'Bun' in globals;
+  return isNodeFetch ? messagesCarryTrace || !requestChannel?.hasSubscribers : isDenoOrBun;
 }
 
 /** Returns a new pool, if the global `fetch` accepts one. A wrapper may pass a pool of its own. */

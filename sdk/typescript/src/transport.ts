@@ -15,7 +15,7 @@ import {
 import { abortable, Connections, type HttpResponse, type Pending, type ResponseHeaders } from './http.js';
 import { checkOptions } from './options.js';
 import { Retry, retryAfterMs } from './retry.js';
-import { fetchIgnoresCaller, resendsGets } from './runtime.js';
+import { fetchIgnoresCaller, isDenoOrBun } from './runtime.js';
 import { GENERAL_SLOTS, LEASE_SLOTS, Slots } from './slots.js';
 import { onAbort, sleep } from './time.js';
 import { CallToken, type HeldToken, TokenSource } from './token.js';
@@ -379,9 +379,9 @@ function gatewayDown({ code, status, requestId, message }: QueengateError): bool
   return code === 'invalid_response' && status >= 502 && status <= 504 && !requestId;
 }
 
-/** Where the runtime resends a pop, a refused connection may follow one that the gateway did accept. */
+/** Deno and Bun resend a pop whose connection broke, so a refused connection may hide an earlier attempt. */
 function mayHaveLeased(error: QueengateError): boolean {
-  return error.outcome === 'unknown' || (resendsGets && gatewayDown(error));
+  return error.outcome === 'unknown' || (isDenoOrBun && gatewayDown(error));
 }
 
 /** Resolves to an error if the wait has failed. */
