@@ -1,3 +1,4 @@
+import type { Route } from '@playwright/test';
 import type { Dashboard } from './support/dashboard';
 import { expect, password, startSession, test, type Tenant } from './support/fixtures';
 import { sql, type Server } from './support/server';
@@ -18,6 +19,22 @@ async function pushEach(tenant: Tenant, count: number, payload = 'x') {
 }
 
 const notices = (ui: Dashboard) => ui.main.locator('.notice');
+
+test('a late suggestion leaves the field alone in which the operator is about to type', async ({
+  operator: ui,
+  tenant,
+  server,
+}) => {
+  await assignPlan(server, tenant, tenMessages);
+  await pushEach(tenant, 40);
+  const history = new Promise<Route>((resolve) => void ui.page.route('**/limits/msgs/history*', resolve, { times: 1 }));
+  await ui.open('admin/clusters/detail', { id: tenant.slug });
+  await ui.field('Message rate').focus();
+  await (await history).continue();
+  await expect(ui.field('Message burst')).not.toBeEmpty();
+  await ui.page.keyboard.type('1000');
+  await expect(ui.field('Message rate')).toHaveValue('1000');
+});
 
 test('an operator raises a limit beside its chart, and other overrides stay', async ({
   operator: ui,

@@ -204,6 +204,8 @@ export function AmountInput({
 }: FieldProps & AmountRules & { placeholder?: string }) {
   const [attributes, labelled] = useField(field);
   const initial = typeof field.initial === 'number' ? amounts[kind].text(field.initial) : (field.initial ?? '');
+  // While the field has the focus, a new `initial` would put its digits beside the next keystrokes.
+  const [initialAtFocus, setInitialAtFocus] = useState<string>();
   const [typed, setTyped] = useState('');
   const text = readName(typed);
   let understood = '';
@@ -222,7 +224,9 @@ export function AmountInput({
         autocomplete="off"
         spellcheck={false}
         placeholder={placeholder}
-        defaultValue={initial}
+        defaultValue={initialAtFocus ?? initial}
+        onFocus={() => setInitialAtFocus(initial)}
+        onBlur={() => setInitialAtFocus(undefined)}
         onInput={(event) => setTyped(event.currentTarget.value)}
         {...attributes}
         aria-describedby={`${echo} ${attributes['aria-describedby'] ?? ''}`.trim()}
