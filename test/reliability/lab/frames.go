@@ -3,6 +3,7 @@ package lab
 import (
 	"encoding/binary"
 	"io"
+	"math"
 	"slices"
 )
 
@@ -10,7 +11,16 @@ import (
 // frame closes its stream. Faults that befall a request must find it inside them.
 const frameID, frameHeader = 8, 12
 
-func frameSize(b []byte) int { return frameHeader + int(binary.BigEndian.Uint32(b[frameID:])) }
+// halfClose in place of the length marks a frame without data, which ends one direction of its stream.
+const halfClose = math.MaxUint32
+
+func frameSize(b []byte) int {
+	length := binary.BigEndian.Uint32(b[frameID:])
+	if length == halfClose {
+		return frameHeader
+	}
+	return frameHeader + int(length)
+}
 
 // newFrame returns a frame for the same stream as like.
 func newFrame(like []byte, data string) []byte {

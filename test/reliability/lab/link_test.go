@@ -224,6 +224,18 @@ func TestSomeOfWhatIsSaidIsAnsweredByTheLink(t *testing.T) {
 	}
 }
 
+func TestALinkPassesAHalfCloseOn(t *testing.T) {
+	t.Parallel()
+	sent := []byte("\x00\x00\x00\x00\x00\x00\x00\x01\xff\xff\xff\xff")
+	piece, err := completeFrames(sent, bytes.NewReader(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if passed := new(Link).disturbFrames(piece, io.Discard, new(connState)); !bytes.Equal(passed, sent) {
+		t.Errorf("the broker got %q", passed)
+	}
+}
+
 func TestFaultsFindRequestsInsideFrames(t *testing.T) {
 	t.Parallel()
 	one, two := []byte("\x00\x00\x00\x00\x00\x00\x00\x01"), []byte("\x00\x00\x00\x00\x00\x00\x00\x02")
