@@ -21,12 +21,15 @@ func (s *session) fanOut(n int) fields {
 	return fields{"queue": s.queue + "-out", "items": namedItems(numbered(n)...), "concurrency": n}
 }
 
-// fanOutAlone is fanOut with messages that are too large to share a request.
+// padding makes a message too large to share a request. The proxy removes it, because hundreds of such pushes at once would overload
+// a server that runs with the race detector.
+var padding = strings.Repeat("padding ", 1<<10+1)
+
+// fanOutAlone is fanOut with one request for each message.
 func (s *session) fanOutAlone(n int) fields {
-	const maxShared = 8 << 10
 	push := s.fanOut(n)
 	for _, item := range push["items"].([]fields) {
-		item["data"] = strings.Repeat("x", maxShared+1)
+		item["data"] = padding
 	}
 	return push
 }

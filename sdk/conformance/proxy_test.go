@@ -201,7 +201,8 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // forward leaves x without a response if the server gives none.
 func (p *proxy) forward(ctx context.Context, x *exchange) {
-	req, err := http.NewRequestWithContext(ctx, x.method, p.target+x.uri, bytes.NewBufferString(x.body))
+	body := strings.ReplaceAll(x.body, padding, "")
+	req, err := http.NewRequestWithContext(ctx, x.method, p.target+x.uri, bytes.NewBufferString(body))
 	if err != nil {
 		return
 	}
