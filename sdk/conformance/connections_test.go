@@ -23,7 +23,7 @@ func (s *session) fanOut(n int) fields {
 
 // padding makes a message too large to share a request. The proxy removes it, because hundreds of such pushes at once would overload
 // a server that runs with the race detector.
-var padding = strings.Repeat("padding ", 1<<10+1)
+var padding = strings.Repeat("padding ", 1025) // just over the limit of 8 KiB
 
 // fanOutAlone is fanOut with one request for each message.
 func (s *session) fanOutAlone(n int) fields {
