@@ -5,8 +5,6 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -37,20 +35,15 @@ func (c *cli) countResponses() *responseCounts {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	gateway, err := url.Parse(cluster.URL)
-	if err != nil {
-		c.t.Fatal(err)
-	}
 	counts := &responseCounts{byStatus: map[int]int{}}
-	proxy := httptest.NewServer(&httputil.ReverseProxy{
-		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(gateway) },
-		ModifyResponse: func(r *http.Response) error {
-			counts.mu.Lock()
-			defer counts.mu.Unlock()
-			counts.byStatus[r.StatusCode]++
-			return nil
-		},
-	})
+	relay := proxyTo(c.t, cluster.URL)
+	relay.ModifyResponse = func(r *http.Response) error {
+		counts.mu.Lock()
+		defer counts.mu.Unlock()
+		counts.byStatus[r.StatusCode]++
+		return nil
+	}
+	proxy := httptest.NewServer(relay)
 	c.t.Cleanup(proxy.Close)
 	c.env["QUEENCTL_URL"] = proxy.URL
 	c.env["QUEENCTL_KEY"] = cluster.Key

@@ -4,8 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -27,14 +25,10 @@ func TestARefusalThatIsNoRateEndsTheCommand(t *testing.T) {
 func TestAnInterruptedPushFinishesItsRequest(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	gateway, err := url.Parse(c.saved("local").URL)
-	if err != nil {
-		t.Fatal(err)
-	}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	var requests atomic.Int32
-	relay := httputil.NewSingleHostReverseProxy(gateway)
+	relay := proxyTo(t, c.saved("local").URL)
 	relay.ModifyResponse = func(*http.Response) error {
 		if requests.Add(1) == 2 {
 			interrupt() // the batch is stored, and queenctl does not know yet

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -274,11 +272,7 @@ func (w *workTest) gateway() (target, http.HandlerFunc) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	u, err := url.Parse(cluster.URL)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return cluster, httputil.NewSingleHostReverseProxy(u).ServeHTTP
+	return cluster, proxyTo(w.t, cluster.URL).ServeHTTP
 }
 
 // workEndpoint starts an endpoint, and a worker that posts to it.
