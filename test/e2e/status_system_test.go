@@ -72,7 +72,9 @@ func TestOperatorSeesFindingsAndBacklogsOfAllClusters(t *testing.T) {
 	reader.want(404, "GET /findings?tenant=none", nil)
 	reader.want(400, "GET /findings?kind=none", nil)
 
-	reader.get("/backlogs?cluster=" + dead.slug).has(`{"items":[{"queue":"orders","pending":4,"dead_letters":1,"oldest_group":"g"}]}`)
+	// The monitor reads groups before queues, so the first reading with the dead letter can still lack its group.
+	backlog := reader.awaitText("/backlogs?cluster="+dead.slug, "oldest_group")
+	backlog.has(`{"items":[{"queue":"orders","pending":4,"dead_letters":1,"oldest_group":"g"}]}`)
 	if got := reader.allPages("/backlogs", "pending"); !slices.Equal(got, []string{"5", "4", "2"}) {
 		t.Errorf("the pages of backlogs list %q", got)
 	}
