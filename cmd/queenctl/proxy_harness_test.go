@@ -10,8 +10,8 @@ import (
 
 // proxyTo returns a reverse proxy that reads a request's whole body before it forwards the request.
 //
-// Go's server closes that body when the response begins. A transport that had not yet read its end would then drop the
-// connection to the gateway in the middle of the response.
+// Go's server closes the request's body when the response begins. If the proxy is still reading the body then, it drops
+// its connection to the gateway in the middle of the response.
 func proxyTo(t *testing.T, address string) *httputil.ReverseProxy {
 	t.Helper()
 	gateway, err := url.Parse(address)
