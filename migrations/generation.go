@@ -13,7 +13,7 @@ import (
 
 // generation numbers the routines, which have no order of their own. It is the number of releases before this one, so a
 // program can tell how many releases lie between itself and a database. make record-release raises it.
-const generation = 10
+const generation = 11
 
 // ErrTooOld means that the database is two or more releases ahead, and may lack routines that this program calls.
 var ErrTooOld = errors.New("this program is too old for the database: install the release that migrated it")
