@@ -120,8 +120,9 @@ func TestLoginDashboardReadsBypassThePlan(t *testing.T) {
 	admin.bearer("demo").want(403, listQueues, nil)
 	admin.want(401, listQueues, nil) // the cookie alone
 
+	// An invalid read is charged too. It needs no database, so it outruns the budget's refill on a busy machine as well.
 	for range 5000 {
-		if r := bearer.do(listQueues, nil); r.status != 200 {
+		if r := bearer.do("GET /api/v1/dlq?limit=many", nil); r.status != 400 {
 			r.has(`{"code":"rate_limited","limit":{"name":"dashboard"}}`)
 			return
 		}
