@@ -29,10 +29,7 @@ const (
 )
 
 // Scenarios hold real leases, which they cannot renew in time if too many run at once.
-const (
-	driversAtOnce  = 2
-	slotsPerDriver = 5
-)
+const slotsPerDriver = 5
 
 var scenarios = []scenario{
 	{"rate limit", rateLimit, everyRuntime},
@@ -233,28 +230,22 @@ func (d *sdk) filter(list []scenario) []scenario {
 // isMain is true for one driver of each SDK. The others belong to the long group.
 func isMain(d sdkdriver.Driver) bool { return d.Name == "go" || d.Name == "node" || d.Name == "python" }
 
-// runConformance runs the scenarios of the long group, or those of the system group. It starts subtests from goroutines, because
-// they mostly wait and -parallel would allow only a few at once.
+// runConformance runs the scenarios of the long group, or those of the system group. Each driver has its own servers and core.
 func runConformance(t *testing.T, long bool) {
 	t.Parallel()
-	stack.ReserveCore(t)
-	steady := newServer(t)
-	var running sync.WaitGroup
-	defer running.Wait()
-	slots := make(chan struct{}, driversAtOnce)
 	for _, d := range sdkdriver.Drivers {
 		if !long && !isMain(d) {
 			continue
 		}
-		slots <- struct{}{}
-		running.Go(func() {
-			defer func() { <-slots }()
-			t.Run(d.Name, func(t *testing.T) { runDriver(t, d, steady, long) })
+		t.Run(d.Name, func(t *testing.T) {
+			t.Parallel()
+			runDriver(t, d, long)
 		})
 	}
 }
 
-func runDriver(t *testing.T, driver sdkdriver.Driver, steady *server, long bool) {
+func runDriver(t *testing.T, driver sdkdriver.Driver, long bool) {
+	steady := newServer(t)
 	d := startDriver(t, driver, steady)
 	t.Cleanup(func() {
 		if err := d.process.Close(); err != nil {
@@ -278,7 +269,7 @@ func runDriver(t *testing.T, driver sdkdriver.Driver, steady *server, long bool)
 	}
 }
 
-// runScenarios runs a few scenarios at a time.
+// runScenarios runs a few scenarios at a time. It starts them from goroutines, because they mostly wait and -parallel would allow fewer.
 func runScenarios(t *testing.T, d *sdk, server *server, list []scenario) {
 	var running sync.WaitGroup
 	defer running.Wait()

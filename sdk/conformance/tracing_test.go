@@ -12,7 +12,6 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
-	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 var tracingScenarios = []scenario{
@@ -42,7 +41,6 @@ func tracingPackages(t *testing.T) (python, recorders string) {
 func runTracing(t *testing.T, producers map[string]string) *server {
 	pythonPackages, recorders := tracingPackages(t)
 	t.Parallel()
-	stack.ReserveCore(t)
 	server := newServer(t)
 	drivers := map[string]*sdk{}
 	for _, d := range sdkdriver.Drivers {

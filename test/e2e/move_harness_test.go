@@ -34,7 +34,6 @@ type twoCells struct {
 }
 
 func startTwoCells(t *testing.T, env ...string) *twoCells {
-	stack.ReserveCore(t)
 	s := &twoCells{dir: t.TempDir(), dsn: map[string]string{"local": migratedDSN(t), "second": pgtest.DSN(t, migrations.Broker)}}
 	s.system = start(t, stack.Options{Dir: s.dir, DSN: s.dsn["local"], Args: []string{"--kafka", "127.0.0.1:0"}, Env: append(env, movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s")})
 	second, err := pgxpool.New(t.Context(), s.dsn["second"])

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"flag"
 	"path"
 	"runtime"
 	"sync"
@@ -10,30 +11,74 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// reserved holds the names of the running tests that have a core.
-var reserved sync.Map
+// cores is this process's part of the reservations.
+var cores = reservations{holders: map[string]bool{}}
 
-// ReserveCore waits until fewer tests than the machine has cores, in all packages, run a stack of several processes. Servers
-// on an overloaded machine miss their own deadlines. The reservation lasts until the test ends, and covers its subtests.
+type reservations struct {
+	mu      sync.Mutex
+	holders map[string]bool // the names of the running tests that have a core
+	waiting int
+}
+
+// ReserveCore waits until fewer tests than the machine has cores, in all packages, run servers of their own. Servers on an
+// overloaded machine miss their own deadlines. The reservation lasts until the test ends, and covers its subtests.
 //
-// If those subtests are parallel, the test itself must not be. They would queue behind other tests that wait here for its core.
+// A test that has several stacks in its subtests should have none of its own, so that each of them gets a core.
 func ReserveCore(t testing.TB) {
 	t.Helper()
-	for name := t.Name(); name != "."; name = path.Dir(name) {
-		if _, ok := reserved.Load(name); ok {
-			return
-		}
+	if !cores.join(t.Name()) {
+		return
 	}
+	parallel := flag.Lookup("test.parallel").Value.(flag.Getter).Get().(int)
 	began := time.Now()
 	testkit.Eventually(t, 20*time.Minute, "a free core", func() bool {
-		for core := range runtime.GOMAXPROCS(0) {
-			if testkit.TryReserve(t, "cores", core) {
-				return true
-			}
-		}
-		return false
+		return cores.take(t.Name(), parallel, func() bool { return lockCore(t) })
 	})
 	t.Logf("waited %.0f s for a core", time.Since(began).Seconds())
-	reserved.Store(t.Name(), nil)
-	t.Cleanup(func() { reserved.Delete(t.Name()) })
+	t.Cleanup(func() { cores.release(t.Name()) })
+}
+
+// lockCore takes a core from those that all test processes of the machine share, until the test ends.
+func lockCore(t testing.TB) bool {
+	for core := range runtime.GOMAXPROCS(0) {
+		if testkit.TryReserve(t, "cores", core) {
+			return true
+		}
+	}
+	return false
+}
+
+// join counts a test as waiting, or returns false if the test or one of its parents has a core.
+func (r *reservations) join(test string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name := test; name != "."; name = path.Dir(name) {
+		if r.holders[name] {
+			return false
+		}
+	}
+	r.waiting++
+	return true
+}
+
+// take gives a waiting test a core, if lock finds one.
+//
+// Waiting tests count towards go test's limit of parallel tests. Once they reach it, the holders in this process are idle, because
+// their parallel subtests cannot start. One waiting test then borrows such a core, as all of them would otherwise wait for ever.
+func (r *reservations) take(test string, parallel int, lock func() bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	holdersIdle := r.waiting >= parallel && len(r.holders) > 0
+	if !holdersIdle && !lock() {
+		return false
+	}
+	r.waiting--
+	r.holders[test] = true
+	return true
+}
+
+func (r *reservations) release(test string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.holders, test)
 }

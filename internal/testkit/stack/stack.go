@@ -58,12 +58,10 @@ func Start(t testing.TB, o Options) *Stack {
 	return s
 }
 
-// New prepares the databases and settings of a stack, but starts none of its servers. A fleet first waits for a core.
+// New prepares the databases and settings of a stack, but starts none of its servers. It first waits for a core.
 func New(t testing.TB, o Options) *Stack {
 	t.Helper()
-	if o.Gateways > 0 {
-		ReserveCore(t)
-	}
+	ReserveCore(t)
 	s := &Stack{Options: o}
 	if s.Binary == "" {
 		s.Binary = Binary(t)
