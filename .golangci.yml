@@ -1,7 +1,7 @@
 # make lint runs these on the lines changed since the last release. It runs vet and staticcheck on everything by itself.
 version: "2"
 run:
-  build-tags: [system, long, compat, deploy, django, dotnet, rust, celery, adapters]
+  build-tags: [smoke, system, long, compat, deploy, django, dotnet, rust, celery, adapters]
 linters:
   default: none
   enable: [bidichk, copyloopvar, durationcheck, errcheck, ineffassign, lll, makezero, misspell, unconvert]

@@ -11,7 +11,7 @@ key() {
 }
 passed=${XDG_CACHE_HOME:-$HOME/.cache}/queengate/npm-check
 before=$(key "$1")
-[[ -n ${TEST_FULL:-} || ! -f $passed/$before ]] || exec echo "$1 (cached)"
+[[ -n ${NO_CACHE:-} || ! -f $passed/$before ]] || exec echo "$1 (cached)"
 npm --prefix "$1" run check
 mkdir -p "$passed"
 [ "$(key "$1")" != "$before" ] || touch "$passed/$before"

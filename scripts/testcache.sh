@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Makes Go's cache of test results safe, and lets checkouts share it. gotest.sh sources this file; see docs/testing.md.
+# Makes Go's cache of test results safe. gotest.sh sources this file; see docs/testing.md.
 
 # Go does not see what these packages read: their subprocesses read the tree, or the files belong to another module.
 # shellcheck disable=SC2034 # for gotest.sh
@@ -18,22 +18,4 @@ machine_key() {
 		done
 		[ ! -f /var/lib/dpkg/status ] || cat /var/lib/dpkg/status
 	} | git hash-object --stdin
-}
-
-# update_copy CHECKOUT makes the folder $copy equal to a checkout, and locks it until the script ends. Go identifies a test's
-# input files by path and time, which differ in every clone; the copy keeps both until a file's content changes.
-# It fails if another run has the lock.
-copy=${XDG_CACHE_HOME:-$HOME/.cache}/queengate/tree
-update_copy() {
-	command -v flock >/dev/null && mkdir -p "$copy" && exec 9<"$copy" && flock -n 9 || return
-	(
-		unset GIT_INDEX_FILE # set in git's hooks
-		export GIT_DIR=$copy.git
-		from_checkout() { GIT_INDEX_FILE=$GIT_DIR/checkout git --work-tree=. "$@"; }
-		cd "$1" && git init --quiet --bare && rm -f "$GIT_DIR"/{checkout,*.lock} &&
-			from_checkout add --all &&
-			from_checkout add --force '*/static/*' ':!*node_modules*' ':!bin' && # built files that Go embeds
-			tree=$(from_checkout write-tree) &&
-			cd "$copy" && git --work-tree=. read-tree --reset -u "$tree" && git --work-tree=. clean -qfdx && git prune
-	)
 }

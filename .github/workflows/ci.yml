@@ -20,7 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # make compat builds the releases
+          fetch-depth: 0 # the smoke tests build the last release
       - uses: actions/setup-node@v4
         with:
           node-version: ${{ matrix.node }}

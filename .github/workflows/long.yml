@@ -13,6 +13,7 @@ jobs:
       matrix:
         command:
           - .ci/run all gate
+          - .ci/run all system
           - .ci/run all race
           - .ci/run all long
           - .ci/run all long-race
@@ -25,7 +26,7 @@ jobs:
           - .ci/run all mutant-tests
           - .ci/run all mutant-runs
           - make fuzz FUZZTIME=1m
-          - make test test/rest test/long RAPID_SEED=0 RAPID_CHECKS=300
+          - make test/rest test/long RAPID_SEED=0 RAPID_CHECKS=300
           - go run golang.org/x/vuln/cmd/govulncheck@latest ./...
     runs-on: ubuntu-latest
     timeout-minutes: 300

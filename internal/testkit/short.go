@@ -2,8 +2,7 @@ package testkit
 
 import "testing"
 
-// SkipIfShort moves a slow test from `make test`, which passes -short, to `make test/rest`. Call it in the first line of a
-// top-level test, where scripts/gotest.sh finds it.
+// SkipIfShort keeps a slow test out of `make test`, which passes -short. `make test/rest` runs it.
 func SkipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {

@@ -34,7 +34,7 @@ func shellInCheckout(t *testing.T, command string) string {
 	t.Helper()
 	cmd := exec.Command("bash", "-c", command)
 	cmd.Dir, cmd.Stderr = checkout(t), os.Stderr
-	cmd.Env = append(os.Environ(), "PWD="+cmd.Dir, "PACKAGES=", "ARGS=", "MAKEFLAGS=", "PROGRESS_SECONDS=3600")
+	cmd.Env = append(os.Environ(), "PWD="+cmd.Dir, "PACKAGES=", "FILES=", "ARGS=", "MAKEFLAGS=", "PROGRESS_SECONDS=3600")
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("%s: %v", command, err)
@@ -47,14 +47,18 @@ func TestCIRunsEveryTestFile(t *testing.T) {
 	t.Parallel()
 	top := checkout(t)
 	shell := func(command string) string { return shellInCheckout(t, "export LIST_FILES=1; "+command) }
-	commands := strings.ReplaceAll(shell("make --dry-run $(DRY_RUN=1 .ci/run all)"), "scripts/compat.sh", readFile(t, "scripts/compat.sh"))
-	commands = regexp.MustCompile(`scripts/with-postgres\.sh \d+`).ReplaceAllString(commands, "") // listing files needs no server
+	commands := shell("make --dry-run $(DRY_RUN=1 .ci/run all)")
+	// Listing files needs no server and no release.
+	commands = regexp.MustCompile(`scripts/with-postgres\.sh \d+`).ReplaceAllString(commands, "")
+	commands = regexp.MustCompile(`scripts/compat\.sh( --last)?`).ReplaceAllString(commands, "scripts/gotest.sh")
 	var selected string
 	for _, call := range regexp.MustCompile(`(?m)^[^#\n]*scripts/gotest\.sh .*`).FindAllString(commands, -1) {
-		if regexp.MustCompile(` -(run|skip|short)\b`).MatchString(call) {
+		if regexp.MustCompile(` -(run|skip)\b`).MatchString(call) {
 			t.Errorf("CI must select tests by their build tags only: %s", call)
 		}
-		selected += shell(call)
+		if !strings.Contains(call, " -short") { // that skips the slow tests of a file
+			selected += shell(call)
+		}
 	}
 	for _, name := range sourceFiles(t) {
 		if !strings.HasSuffix(name, "_test.go") {
@@ -73,23 +77,32 @@ func TestCIRunsEveryTestFile(t *testing.T) {
 	}
 }
 
-func TestReleaseCheckAndSearchesSplitTheFullRun(t *testing.T) {
+func TestReleaseCheckAndFullRunHaveWhatTheGateLacks(t *testing.T) {
 	t.Parallel()
 	steps := func(mode string) []string {
 		return strings.Fields(shellInCheckout(t, "TEST_SEED= DRY_RUN=1 .ci/run "+mode))
 	}
-	release := steps("release")
-	for _, step := range append(steps(""), "test/long", "test/postgres18", "rel", "rel-jobs", "rel-gateway", "rel-kafka") {
-		if !slices.Contains(release, strings.TrimSuffix(step, "/quick")) {
+	release, all := steps("release"), steps("all")
+	beyondTheGate := strings.Fields("test/system compat rel-ci test/long test/postgres18 rel rel-jobs rel-gateway rel-kafka")
+	for _, step := range append(steps(""), beyondTheGate...) {
+		if !slices.Contains(release, step) {
 			t.Errorf("the release check lacks %s", step)
 		}
 	}
-	// The release check keeps test/race-quick, because test/race is a search.
-	want := append(steps("all"), "test/race-quick")
-	got := append(steps("searches"), release...)
-	slices.Sort(want)
-	slices.Sort(got)
-	if !slices.Equal(got, want) {
-		t.Errorf("the release check and the searches run %v, want each of %v once", got, want)
+	for _, step := range release {
+		if !slices.Contains(all, step) {
+			t.Errorf("the full run lacks %s", step)
+		}
+	}
+}
+
+func TestProgressFillsASilence(t *testing.T) {
+	t.Parallel()
+	// The command stays silent, in the middle of a line, until the script has reported on it.
+	out := shellInCheckout(t, `log=`+t.TempDir()+`/log
+		PROGRESS_SECONDS=0.1 scripts/progress.sh compiling sh -c "printf DO; until grep -q Still $log; do sleep 0.05; done; echo NE >&2; exit 3" >$log
+		echo "status $?"; cat $log`)
+	if !regexp.MustCompile(`^status 3\n(Still compiling \(\d+ s\)\n)+DONE\n`).MatchString(out) {
+		t.Errorf("got %q", out)
 	}
 }

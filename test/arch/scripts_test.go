@@ -78,28 +78,27 @@ func TestCachedResultsFollowTheirInputs(t *testing.T) {
 		"deploy/deploy_test.go": "package deploy\nimport \"testing\"\nfunc Test(*testing.T) {}",
 	})
 	const (
-		test  = "PACKAGES=./p scripts/gotest.sh default"
-		clone = `cd "$(mktemp -d ~/clone.XXXX)"; git clone -q ~/first .;`
+		test = "PACKAGES=./p scripts/gotest.sh default"
+		// Go caches no result while an input is less than two seconds old.
+		untilCached = "for try in $(seq 30); do " + test + " | grep '(cached)' && exit; done; false"
 	)
-	// Go caches no result while an input is less than two seconds old.
-	s.shell("for try in $(seq 30); do " + test + " | grep '(cached)' && exit; done; false")
-	if out := s.shell(clone + test); !strings.Contains(out, "(cached)") {
-		t.Errorf("a new clone ran the test again:\n%s", out)
-	}
-	for _, command := range []string{"TEST_FULL=1 " + test, "TEST_SEED=2 " + test, "QUEENGATE_TEST_POSTGRES=host=db " + test, "PACKAGES=./deploy scripts/gotest.sh default"} {
+	s.shell(untilCached)
+	for _, command := range []string{
+		"NO_CACHE=1 " + test, "TEST_SEED=2 " + test, "QUEENGATE_TEST_POSTGRES=host=db " + test, "PACKAGES=./deploy scripts/gotest.sh default",
+	} {
 		if out := s.shell(command + ";" + command); strings.Contains(out, "(cached)") {
 			t.Errorf("%s used a cached result:\n%s", command, out)
 		}
 	}
 	for _, fault := range []string{
-		"echo planted >p/static/routine.sql",
-		"mkdir p/static/dist; echo planted >p/static/dist/app.js",
+		"echo planted >p/static/routine.sql; trap ': >p/static/routine.sql' EXIT",
+		"mkdir p/static/dist; echo planted >p/static/dist/app.js; trap 'rm -r p/static/dist' EXIT",
 		"export RAPID_CHECKS=planted",
 		"echo echo planted >>~/postgres; trap 'cp ~/redis-server ~/postgres' EXIT",
 		"echo echo planted >>~/redis-server; trap 'cp ~/postgres ~/redis-server' EXIT",
-		"echo planted >p/testdata/input; touch -r ~/first/p/testdata/input p/testdata/input", // the same size and time
+		"echo planted >p/testdata/input",
 	} {
-		if out := s.shell(clone + test + " | grep '(cached)';" + fault + "; ! " + test); !strings.Contains(out, "found the fault") {
+		if out := s.shell(test + " | grep '(cached)';" + fault + "; ! " + test); !strings.Contains(out, "found the fault") {
 			t.Errorf("after %s:\n%s", fault, out)
 		}
 	}
@@ -117,12 +116,27 @@ func TestLintResultsFollowTheirFolder(t *testing.T) {
 		done`)
 }
 
-// stepRecorder returns a function that runs a command in a sample, and returns the steps that it ran. The step $FAIL fails.
+// stepRecorder returns a function that runs a command in a sample, and returns the steps that it ran. The step $FAIL fails,
+// and the step $STOP kills a run that was started by the program stoppable.
 func stepRecorder(t *testing.T) func(command string) string {
 	t.Helper()
-	s := newSample(t, map[string]string{"Makefile": ".DEFAULT:\n\t@echo $@$(MUTANTS_SINCE:%=,since) >>~/ran; [ $@ != \"$$FAIL\" ]\n"})
+	const makefile = `.DEFAULT:
+	@echo $@ >>~/ran; [ $@ != "$$STOP" ] || kill -KILL $$RUN; [ $@ != "$$FAIL" ] && [ -n "$$NO_CACHE" ]
+`
+	s := newSample(t, map[string]string{"Makefile": makefile, "../stoppable": "#!/bin/bash\nRUN=$$ exec \"$@\"\n"})
 	return func(command string) string {
 		return strings.Join(strings.Fields(s.shell(": >~/ran; { "+command+"; } >~/log 2>&1 || cat ~/log; cat ~/ran")), " ")
+	}
+}
+
+func TestGateRunsEachStepOnceAndInOrder(t *testing.T) {
+	t.Parallel()
+	ran := stepRecorder(t)
+	const want = "verify/source lint build test test/rest test/race-quick test/smoke"
+	for _, command := range []string{".ci/run", "! FAIL=test .ci/run", ".ci/run"} {
+		if got := ran(command); got != want {
+			t.Errorf("%s ran %q, want %q", command, got, want)
+		}
 	}
 }
 
@@ -133,40 +147,21 @@ func TestReleaseCheckBelongsToOneCommit(t *testing.T) {
 	steps := len(strings.Fields(shellInCheckout(t, "TEST_SEED= DRY_RUN=1 .ci/run release")))
 	for _, step := range []struct {
 		command string
-		want    int // with ci-setup, which is never skipped
+		want    int
 	}{
 		{"! TEST_SEED=7 .ci/run release", 0},
 		{"! .ci/run release long", 0},
-		{"! FAIL=compat .ci/run release", steps + 1},
-		{passed, 2},
-		{passed, 1},
+		{"! FAIL=compat .ci/run release", steps},
+		{"! FAIL=lint STOP=build stoppable .ci/run release", 3},
+		{"! .ci/run release", steps - 2}, // the failure before the interruption counts
+		{"! STOP=build stoppable .ci/run release", 3},
+		{passed, steps - 2},
+		{passed, 0},
 		{"touch README.md; ! .ci/run release", 0},
-		{"git add .; git commit -m notes; " + passed, steps + 1},
+		{"git add .; git commit -m notes; " + passed, steps},
 	} {
 		if got := ran(step.command); len(strings.Fields(got)) != step.want {
 			t.Errorf("%s ran %q, want %d steps", step.command, got, step.want)
-		}
-	}
-}
-
-func TestSearchesOutlastUnrelatedCommits(t *testing.T) {
-	t.Parallel()
-	ran := stepRecorder(t)
-	const search = ".ci/run searches long reliability"
-	commit := func(file string) string { return "touch " + file + "; git add .; git commit -m change; " }
-	for _, step := range []struct{ command, want string }{
-		{"! FAIL=fuzz " + search, "fuzz,since rel-recovery,since"},
-		{search, "fuzz,since"},
-		{commit("README.md") + search, ""},
-		{commit("a_test.go") + search, "fuzz,since"},
-		{commit("a.go") + ".ci/run searches rel-recovery", "rel-recovery,since"},
-		{search, "fuzz,since"},
-		{"! .ci/run searches platforms", ""},
-		{"! .ci/run searches fuzz unknown", ""},
-		{"MUTANTS_SINCE=HEAD .ci/run all mutant-runs", "rel-mutant-runs"},
-	} {
-		if got := ran(step.command); got != step.want {
-			t.Errorf("%s ran %q, want %q", step.command, got, step.want)
 		}
 	}
 }
@@ -176,6 +171,7 @@ func TestFullRunResumes(t *testing.T) {
 	ran := stepRecorder(t)
 	for _, step := range []struct{ command, want string }{
 		{"! FAIL=fuzz .ci/run all long", "test/long fuzz"},
+		{"! STOP=fuzz stoppable .ci/run all long", "test/long fuzz"},
 		{".ci/run all long", "fuzz"},
 		{".ci/run all long celery", "test/celery"},
 		{".ci/run fuzz", "fuzz"},
@@ -189,7 +185,7 @@ func TestFullRunResumes(t *testing.T) {
 			t.Errorf("%s ran %q, want %q", step.command, got, step.want)
 		}
 	}
-	if got := ran(".ci/run all"); strings.Contains(got, "quick") || strings.Contains(got, "celery") || !strings.Contains(got, "test/race ") {
+	if got := ran(".ci/run all"); strings.Contains(got, "celery") || !strings.Contains(got, "test/race ") {
 		t.Errorf("the rest of the full run was %q", got)
 	}
 	if got := ran(".ci/run all celery"); got != "test/celery" {

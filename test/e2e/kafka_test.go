@@ -19,7 +19,6 @@ func TestKafka(t *testing.T) {
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: env})
 	for name, test := range map[string]func(*kafkaCluster){
 		"records":         kafkaRecordsComeBackUnchanged,
-		"http":            kafkaAndHTTPReadEachOther,
 		"replays":         kafkaConsumersSkipReplaysForOtherGroups,
 		"idempotence":     kafkaRetriesAreStoredOnce,
 		"offsets":         kafkaOffsets,

@@ -1,4 +1,4 @@
-//go:build long
+//go:build long || smoke
 
 package e2e
 

@@ -1,7 +1,7 @@
 import { execSync } from 'node:child_process';
 import { expect, password, test } from './support/fixtures';
 
-test('from the printed login to a first message, a 429 and a raised limit', async ({
+test('from the printed login to a first message, a 429 and a raised limit @smoke', async ({
   server,
   operator,
   visitor: admin,

@@ -1,7 +1,7 @@
 import { expect, test } from './support/fixtures';
 import { anyPort, client, freeAddress, start } from './support/server';
 
-test('create, configure, push to, clear and delete a queue', async ({ ui, tenant }) => {
+test('create, configure, push to, clear and delete a queue @smoke', async ({ ui, tenant }) => {
   await ui.open('queues');
   await expect(ui.main).toContainText('No queues yet');
   await ui.click('New queue');

@@ -7,7 +7,7 @@ import (
 )
 
 // Releases returns the source trees in which scripts/compat.sh has built the releases. The first has format version 1, and so on.
-// Under `make compat/quick`, all entries but the first and the last are empty.
+// Under `make test/smoke`, all entries but the last are empty.
 func Releases() []string { return filepath.SplitList(os.Getenv("QUEENGATE_TEST_RELEASES")) }
 
 // LastRelease returns the tree of the only release whose programs must work beside today's.
