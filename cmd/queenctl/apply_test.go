@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -41,6 +42,13 @@ func (c *cli) asTenant(keyFlags ...string) *cli {
 	ci.env["QUEENCTL_KEY"] = c.ok(append([]string{"keys", "create", c.cluster, "ci"}, keyFlags...)...)
 	ci.eventually("NAME", "keys", "list", c.cluster)
 	return ci
+}
+
+// keysNamed returns the cluster's keys with this name. The search alone also matches their random public ids.
+func (c *cli) keysNamed(name string) []wire.APIKey {
+	c.t.Helper()
+	found := decode[[]wire.APIKey](c, "keys", "list", c.cluster, "--search", name)
+	return slices.DeleteFunc(found, func(k wire.APIKey) bool { return k.Name != name })
 }
 
 // converges applies standard input, after which a diff must find nothing.
@@ -228,7 +236,7 @@ func TestApplyNoticesTheRevertOfAWholeListOfKeys(t *testing.T) {
 	ci.config(first).exits(exitFailure, "apply -f -", "cannot reconcile key $/web")
 	ci.config(first).exits(0, "diff -f - --skip keys", "No changes.")
 	ci.config(fmt.Sprintf(file, ", ignore_unlisted: [keys]")).exits(0, "diff -f -", "No changes.")
-	web := decode[[]wire.APIKey](ci, "keys", "list", c.cluster, "--search", "web")[0].PublicID
+	web := ci.keysNamed("web")[0].PublicID
 	ci.ok("keys", "revoke", c.cluster, web, "--yes")
 	ci.config(first).exits(0, "diff -f -", "No changes.")
 
@@ -414,7 +422,7 @@ func TestTenantAppliesItsPartWithinTheRequestRate(t *testing.T) {
 	}
 	c.prints("free", "clusters", "get", c.cluster)
 
-	web := decode[[]wire.APIKey](ci, "keys", "list", c.cluster, "--search", "web")[0].PublicID
+	web := ci.keysNamed("web")[0].PublicID
 	ci.fails("--yes", "keys", "restrict", c.cluster, web, "--only-produce", "a")
 	ci.prints("produce:a", "keys", "restrict", c.cluster, web, "--only-produce", "a", "--yes")
 	if key := decode[wire.APIKey](ci, "keys", "restrict", c.cluster, web, "--unrestricted"); key.Only != nil {

@@ -86,7 +86,7 @@ func TestChangesNeedConsentUnlessHarmless(t *testing.T) {
 	c.exactPart(queue + "}]").converges()
 	c.config("plans: [{code: $, modes: {msgs: shadow}}]").converges()
 	c.part(schedule + `, paused: true}], keys: [{name: worker, scopes: [consume], only: {consume: ["team.*"]}}, {name: leaked, scopes: [admin]}]`).converges()
-	c.ok("keys", "revoke", c.cluster, decode[[]wire.APIKey](c, "keys", "list", c.cluster, "--search", "leaked")[0].PublicID, "--yes")
+	c.ok("keys", "revoke", c.cluster, c.keysNamed("leaked")[0].PublicID, "--yes")
 
 	const part = "clusters: [{slug: $, "
 	for file, reason := range map[string]string{
@@ -187,7 +187,7 @@ func TestSimultaneousAppliesCreateOneKey(t *testing.T) {
 	if err := apply(first); err != nil || apply(same) != nil || same[0].Secret != "" || apply(other) == nil {
 		t.Errorf("want the first run to create the key, an equal one to succeed without a secret, and another to fail: %v", err)
 	}
-	if keys := decode[[]wire.APIKey](c, "keys", "list", c.cluster, "--search", "ci"); len(keys) != 1 {
+	if keys := c.keysNamed("ci"); len(keys) != 1 {
 		t.Errorf("got %d keys", len(keys))
 	}
 }
