@@ -89,8 +89,8 @@ func TestSharesAreEvenAndTheFirstKeepsItsBroker(t *testing.T) {
 	p := unprobedPool(t, "http://10.0.0.0:6632", "http://10.0.0.1:6632", "http://10.0.0.2:6632")
 	count := map[*upstream.Broker]int{}
 	const clusters, spread = 200, 16
-	for range clusters {
-		tenant := uuid.New()
+	for n := range clusters {
+		tenant := uuid.NewSHA1(uuid.Nil, []byte{byte(n)}) // random tenants would sometimes be spread unevenly by chance
 		for i := range uint64(spread) {
 			count[p.Pick(upstream.HashKey(tenant, i), upstream.NeedReady, nil)]++
 		}

@@ -183,11 +183,17 @@ func TestNothingOfTheClientsHeadersPasses(t *testing.T) {
 		ctx.SetContentType("application/json; charset=utf-8")
 		ctx.SetBodyString("[]")
 	}})
-	r := w.ask(w.push(aPush, "X-Queen-Tenant: evil", "x-queen-request-id: evil", "X-Queen-Anything: evil", "Cookie: a=evil",
-		"Forwarded: for=evil", "X-Forwarded-For: evil", "X-Forwarded-Host: evil", "X-Real-IP: evil", "Proxy-Authorization: evil",
-		"Connection: keep-alive, X-Queen-Tenant", "Traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "Tracestate: a=evil", "Accept: evil", "User-Agent: evil", "Content-Type: text/evil"))
+	const forged = "forged-by-the-client" // too long to occur in the gateway's token
+	headers := []string{"Connection: keep-alive, X-Queen-Tenant", "Traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
+	for _, start := range []string{
+		"X-Queen-Tenant: ", "x-queen-request-id: ", "X-Queen-Anything: ", "Cookie: a=", "Forwarded: for=", "X-Forwarded-For: ",
+		"X-Forwarded-Host: ", "X-Real-IP: ", "Proxy-Authorization: ", "Tracestate: a=", "Accept: ", "User-Agent: ", "Content-Type: text/",
+	} {
+		headers = append(headers, start+forged)
+	}
+	r := w.ask(w.push(aPush, headers...))
 	got := await(t, w.broker.seen)
-	if strings.Contains(got.head, "evil") {
+	if strings.Contains(got.head, forged) {
 		t.Errorf("the broker got\n%s", got.head)
 	}
 	names := map[string]bool{}

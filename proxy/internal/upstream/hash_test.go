@@ -21,14 +21,17 @@ func testPool(n int) *Pool {
 	return p
 }
 
+// fixedKey returns the key of the ith tenant. Random tenants would sometimes be spread unevenly by chance.
+func fixedKey(i int) uint64 { return HashKey(uuid.NewSHA1(uuid.Nil, fmt.Append(nil, i)), 0) }
+
 func TestTenantsAreSpreadEvenly(t *testing.T) {
 	t.Parallel()
 	const tenants = 3000
 	for _, n := range []int{2, 3, 5, 16} {
 		p := testPool(n)
 		count := map[*Broker]int{}
-		for range tenants {
-			key := HashKey(uuid.New(), 0)
+		for i := range tenants {
+			key := fixedKey(i)
 			b := p.Pick(key, NeedReady, nil)
 			if b != p.Fallback(key) || b != p.Pick(key, NeedLive, nil) {
 				t.Fatal("a tenant has two brokers")
@@ -112,8 +115,8 @@ func TestSlowStartReturnsTenantsGradually(t *testing.T) {
 		p.slowStart = 10 * time.Second
 		back := p.Brokers()[0]
 		var keys []uint64
-		for len(keys) < tenants {
-			if key := HashKey(uuid.New(), 0); p.Pick(key, NeedReady, nil) == back {
+		for i := 0; len(keys) < tenants; i++ {
+			if key := fixedKey(i); p.Pick(key, NeedReady, nil) == back {
 				keys = append(keys, key)
 			}
 		}
