@@ -3,6 +3,7 @@ package broker
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -60,21 +61,39 @@ func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 func TestOnlyKnownUnorderedQueuesAreBufferedOnRequest(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	w, cable, _ := setupWithSpool(t, nil)
+	pool, cable := plug(t)
+	// With a mesh, the broker polls the change feed only on request.
+	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: t.TempDir()}), Mesh: emptyMesh{}}, nil)
 	push := "/api/v1/push?" + wire.SpoolUnordered.Query()
 	for _, queue := range []string{"jobs", "recreated"} {
 		w.do("POST", "/api/v1/configure", `{"queue":"`+queue+`","options":{"unordered":true}}`).want(t, 200)
 	}
 	w.do("POST", push, items(item("recreated", "a", "0"))).want(t, 201)
 	w.do("DELETE", "/api/v1/resources/queues/recreated", "").want(t, 200)
-	all := items(item("jobs", "a", "1"), item("ordered", "a", "1"), item("recreated", "a", "1"))
-	w.do("POST", push, all).want(t, 201)
-	time.Sleep(3 * time.Second) // the change feed reports the new queues, and the next push looks them up again
-	w.do("POST", push, all).want(t, 201)
+	pushToAll := func(partition string) {
+		w.do("POST", push, items(item("jobs", partition, "1"), item("ordered", partition, "1"), item("recreated", partition, "1"))).want(t, 201)
+	}
+	pushToAll("a")
+	version := w.b.names.Version()
+	w.b.feed.RequestPoll()
+	testkit.Eventually(t, testkit.Patience, "the feed to report the new queues", func() bool {
+		return w.b.names.ChangedSince(DefaultTenant, version)
+	})
+	pushToAll("b") // a new partition makes the broker look its queue up again
 
 	cable.pull()
-	testkit.Eventually(t, testkit.Patience, "the outage to be noticed", w.b.databaseLost)
-	time.Sleep(3 * time.Second) // longer than the cache keeps an expired entry
+	w.b.feed.RequestPoll()
+	testkit.Eventually(t, testkit.Patience, "the outage to be noticed", w.b.feed.Failing)
+	// An expired entry stays usable for a short time. The broker must know the queue in a long outage too.
+	inAnHour := time.Now().Add(time.Hour)
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(inAnHour))
+		for queue, want := range map[string]bool{"jobs": true, "ordered": false, "recreated": false, "unknown": false} {
+			if got := w.b.names.Unordered(DefaultTenant, queue); got != want {
+				t.Errorf("after an hour, %s is known to be unordered: %t, want %t", queue, got, want)
+			}
+		}
+	})
 	if a := w.do("POST", push, items(item("jobs", "new partition", "2"))); a.status != 201 || !strings.Contains(a.body, "buffered") {
 		t.Errorf("got %d %s, want a buffered push", a.status, a.body)
 	}

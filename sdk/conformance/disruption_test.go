@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
@@ -96,6 +98,30 @@ func defaultsLoseNothing(s *session) {
 	equal(s, "dead letters", len(s.deadLetters()), 0)
 }
 
+// awaitFeedRound waits until the broker has applied all earlier changes from its change feed. No API reports that, so it watches
+// the feed's statements in the database. A round has ended when the next one polls.
+func (s *session) awaitFeedRound() {
+	s.Helper()
+	db, err := pgx.Connect(s.Context(), s.server.stack.DSN)
+	if err != nil {
+		s.Fatal(err)
+	}
+	defer db.Close(s.Context())
+	const latestPoll = `SELECT coalesce(max(query_start), 'epoch') FROM pg_stat_activity
+		WHERE query LIKE '%queen.written_since%' AND pid <> pg_backend_pid()`
+	awaitPoll := func(after time.Time) (began time.Time) {
+		s.await("a poll of the change feed", func() bool {
+			if err := db.QueryRow(s.Context(), latestPoll).Scan(&began); err != nil {
+				s.Fatal(err)
+			}
+			return began.After(after)
+		})
+		return began
+	}
+	first := awaitPoll(time.Now())
+	awaitPoll(first.Add(time.Second / 2)) // polls are a second apart, and each step of one statement moves its query_start
+}
+
 func buffered(s *session) {
 	ordered, jobs := s.queue, s.queue+"-jobs"
 	wantBuffered := func(payload string) {
@@ -105,7 +131,7 @@ func buffered(s *session) {
 	s.push("before")
 	s.queue = jobs
 	do[any](s, "configure", fields{"options": fields{"unordered": true}})
-	time.Sleep(3 * time.Second) // until the broker has seen the change, which makes it look the queue up again
+	s.awaitFeedRound() // otherwise the change would expire what the next push caches of the queue
 	s.push("before")
 	s.disrupt()
 	wantBuffered("during")
