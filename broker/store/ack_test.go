@@ -26,6 +26,7 @@ type ackCase struct {
 	limit     int    // retryLimit; 0 means the default of 3, -1 means 0
 	flagsOff  bool   // neither DLQ flag is set
 	expired   bool   // the lease has run out
+	autoAck   bool   // a claim has taken and completed the first five messages
 	lease     string // "" the holder's, "none", "other", or literally what is sent
 	unseeded  bool   // the group never popped the partition
 	byHash    bool   // a caller that knows the offset gets another answer
@@ -40,7 +41,8 @@ type ackCase struct {
 	charged   int    // retries after the call
 	wait      int    // seconds until the redelivery
 	attempts  string // "kept", "moved" to the first uncommitted message, or "" for reset
-	filed     int64  // offset of the dead letter; 0 for none (no row files offset 0 and expects it here)
+	filed     int64  // offset of the dead letter; 0 for none, unless want has a dlq
+	next      string // the first offset of the next claim and its messages' attempts, or "leased"; "" is not checked
 }
 
 func ackTable() []ackCase {
@@ -123,7 +125,39 @@ func ackTable() []ackCase {
 		{name: "without a lease id an expired batch can land late", out: 4, expired: true, lease: "none", say: "c3", want: "ok", committed: 3},
 		{name: "without a lease id a signal acts on an expired batch", out: 4, expired: true, lease: "none", say: "f0", want: "ok", committed: -1, charged: 1, attempts: "kept"},
 
+		// The next claim.
+		{name: "a complete batch is not delivered again", out: 5, say: "c0 c1 c2 c3 c4", want: "ok ok ok ok ok", committed: 4, ended: true,
+			next: "5 [1 1 1 1 1]"},
+		{name: "a batch that its last message completed is not delivered again", out: 5, say: "c4", want: "ok", committed: 4, ended: true,
+			next: "5 [1 1 1 1 1]"},
+		{name: "a batch completed without a lease id is not delivered again", out: 5, lease: "none", say: "c0 c1 c2 c3 c4",
+			want: "ok ok ok ok ok", committed: 4, ended: true, next: "5 [1 1 1 1 1]"},
+		{name: "nothing is delivered after a partial ack", out: 5, say: "c0 c1", want: "ok ok", committed: 1, held: true, attempts: "moved",
+			next: "leased"},
+		{name: "nothing is delivered after an ack with another lease id", out: 5, lease: "other", say: "c0", want: "invalid", committed: -1,
+			held: true, attempts: "unchanged", next: "leased"},
+		{name: "retry counts a delivery", out: 5, say: "r0", want: "ok", committed: -1, ended: true, attempts: "kept",
+			next: "0 [2 2 2 2 2 1 1 1 1 1]"},
+		{name: "failed counts a delivery", out: 5, say: "f0", want: "ok", committed: -1, ended: true, charged: 1, attempts: "kept",
+			next: "0 [2 2 2 2 2 1 1 1 1 1]"},
+		{name: "the redelivery starts at the failed message", out: 5, say: "c0 f1", want: "ok ok", committed: 0, ended: true, charged: 1,
+			attempts: "kept", next: "1 [2 2 2 2 1 1 1 1 1]"},
+		{name: "completions above a failure are delivered again", out: 5, say: "c0 f1 c2 c3 c4", want: "ok ok ok ok ok", committed: 0,
+			ended: true, charged: 1, attempts: "kept", next: "1 [2 2 2 2 1 1 1 1 1]"},
+		{name: "a dlq above a failure is delivered again", out: 5, say: "f2 d3", want: "ok ok", committed: -1, ended: true, charged: 1,
+			attempts: "kept", next: "0 [2 2 2 2 2 1 1 1 1 1]"},
+		{name: "the redelivery starts behind a dlq", out: 5, say: "c0 d1", want: "ok dlq", committed: 1, ended: true, filed: 1,
+			next: "2 [2 2 2 1 1 1 1 1]"},
+		{name: "the redelivery starts behind an exhausted message", out: 5, limit: -1, say: "f0", want: "dlq", committed: 0, ended: true,
+			next: "1 [2 2 2 2 1 1 1 1 1]"},
+		{name: "the redelivery starts behind a dropped message", out: 5, limit: -1, flagsOff: true, say: "f0", want: "ok", committed: 0,
+			ended: true, next: "1 [2 2 2 2 1 1 1 1 1]"},
+
 		// Nothing is out.
+		{name: "completed after an auto ack is a noop", autoAck: true, lease: "none", say: "c0", want: "noop", committed: 4,
+			attempts: "unchanged", next: "5 [1 1 1 1 1]"},
+		{name: "failed after an auto ack came too late", autoAck: true, lease: "none", say: "f0", want: "already", committed: 4,
+			attempts: "unchanged", next: "5 [1 1 1 1 1]"},
 		{name: "completed without a batch moves the cursor past what was never delivered", lease: "none", say: "c6", want: "ok", committed: 6, attempts: "unchanged"},
 		{name: "failed without a batch does nothing", lease: "none", say: "f2", want: "ok", committed: -1, attempts: "unchanged"},
 		{name: "dlq without a batch does nothing", lease: "none", say: "d2", want: "ok", committed: -1, attempts: "unchanged"},
@@ -171,6 +205,11 @@ func (w *world) stage(c ackCase) (queue int64, l lane, lease string) {
 	if c.out > 0 {
 		lease, _ := w.lease(l, c.out)
 		holder = uuid.MustParse(lease)
+	}
+	if c.autoAck {
+		claim := w.claim(wire.QueueModeGroup, l)
+		claim.AutoAck, claim.Budget = true, 5
+		w.pop(claim)
 	}
 	if c.expired {
 		w.exec("UPDATE queen.log_consumers SET lease_expires_at = clock_timestamp() WHERE partition_id = $1", l.id)
@@ -237,6 +276,21 @@ func (w *world) run(c ackCase, item func(int64, wire.AckStatus) AckItem) {
 	if v.PartitionID != l.id || v.QueueID != queue || v.LastOffset != 9 {
 		t.Errorf("the verdict is about %+v", v)
 	}
+	if c.next != "" {
+		w.checkNextClaim(l, c.next)
+	}
+}
+
+func (w *world) checkNextClaim(l lane, want string) {
+	w.t.Helper()
+	claimed := w.pop(w.claim(wire.QueueModeGroup, l))[0]
+	got := "leased"
+	if claimed.Status != ClaimLeased {
+		got = fmt.Sprint(claimed.After+1, attemptsOf(&claimed))
+	}
+	if got != want {
+		w.t.Errorf("the next claim got %s, want %s", got, want)
+	}
 }
 
 func (w *world) checkLetters(l lane, c ackCase) {
@@ -267,7 +321,7 @@ FROM queen.log_dlq WHERE partition_id = $1`, l.id)
 		w.t.Fatal(err)
 	}
 	want := 0
-	if c.filed > 0 {
+	if c.filed > 0 || strings.Contains(c.want, "dlq") {
 		want = 1
 	}
 	if n != want {

@@ -11,95 +11,68 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// TestAckDecisionTable walks the table of docs/design/delivery.md through the real processes. Every case has a queue of its
-// own with five messages, of which a pop leased all.
-func TestAckDecisionTable(t *testing.T) {
+// The response has a result for each ack, in the order of the request. The decision table is tested in broker/store.
+func TestAckResultsReachTheResponse(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
-	type want struct {
+	type result struct {
 		success, released, dlq, noop bool
 		err                          string
 	}
-	ok := want{success: true}
-	done := want{success: true, released: true}
-	tests := map[string]struct {
-		options string   // of the queue, members of a JSON object
-		query   string   // of the pop
-		acks    []string // status by offset; "" is not acknowledged
-		lease   string   // "own" (default), "none", "wrong"
-		want    map[int]want
-		next    []int64 // offsets of the next pop, nil: nothing to deliver
-		attempt int     // deliveryAttempt of the next pop
-	}{
-		"all completed releases the lease":                     {acks: []string{"completed", "completed", "completed", "completed", "completed"}, want: map[int]want{0: done, 4: done}},
-		"the last completes all before it":                     {acks: []string{"", "", "", "", "ok"}, want: map[int]want{4: done}},
-		"a partial ack keeps the lease":                        {acks: []string{"completed", "completed", "", "", ""}, want: map[int]want{0: ok, 1: ok}},
-		"failed releases and redelivers from itself":           {acks: []string{"completed", "failed", "", "", ""}, want: map[int]want{0: done, 1: done}, next: []int64{1, 2, 3, 4}, attempt: 2},
-		"failed at the head counts a delivery":                 {acks: []string{"failed"}, want: map[int]want{0: done}, next: []int64{0, 1, 2, 3, 4}, attempt: 2},
-		"completions above a failure are lost":                 {acks: []string{"completed", "failed", "completed", "completed", "completed"}, want: map[int]want{0: done, 4: done}, next: []int64{1, 2, 3, 4}, attempt: 2},
-		"retry releases and redelivers":                        {acks: []string{"retry"}, want: map[int]want{0: done}, next: []int64{0, 1, 2, 3, 4}, attempt: 2},
-		"dlq files one and redelivers the rest":                {acks: []string{"completed", "dlq", "", "", ""}, want: map[int]want{0: done, 1: {success: true, released: true, dlq: true}}, next: []int64{2, 3, 4}, attempt: 2},
-		"the lowest signal decides":                            {acks: []string{"", "", "failed", "dlq", ""}, want: map[int]want{2: done, 3: done}, next: []int64{0, 1, 2, 3, 4}, attempt: 2},
-		"a retry limit of zero dead-letters at once":           {options: `"retryLimit":0`, acks: []string{"failed"}, want: map[int]want{0: {success: true, released: true, dlq: true}}, next: []int64{1, 2, 3, 4}, attempt: 2},
-		"without dead letters an exhausted message is dropped": {options: `"retryLimit":0,"deadLetterQueue":false,"dlqAfterMaxRetries":false`, acks: []string{"failed"}, want: map[int]want{0: done}, next: []int64{1, 2, 3, 4}, attempt: 2},
-		"a wrong lease moves nothing":                          {lease: "wrong", acks: []string{"completed"}, want: map[int]want{0: {err: "invalid or expired lease"}}},
-		"a lease-less ack moves the cursor":                    {lease: "none", acks: []string{"completed", "completed", "completed", "completed", "completed"}, want: map[int]want{4: done}},
-		"autoAck leaves nothing to acknowledge":                {query: "&autoAck=true", lease: "none", acks: []string{"completed"}, want: map[int]want{0: {success: true, noop: true}}},
-		"a failure below the cursor is refused":                {query: "&autoAck=true", lease: "none", acks: []string{"failed"}, want: map[int]want{0: {err: "already committed"}}},
+	type ack struct {
+		offset int
+		status string
+		want   result
 	}
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
+	done := result{success: true, released: true}
+	for queue, tt := range map[string]struct {
+		autoAck bool
+		lease   string // replaces the pop's
+		acks    []ack
+	}{
+		"kept":     {acks: []ack{{0, "completed", result{success: true}}}},
+		"released": {acks: []ack{{2, "ok", done}, {0, "completed", done}}},
+		"returned": {acks: []ack{{0, "failed", done}, {1, "retry", done}}},
+		"dead":     {acks: []ack{{0, "completed", done}, {1, "dlq", result{success: true, released: true, dlq: true}}}},
+		"refused":  {lease: "00000000-0000-7000-8000-000000000000", acks: []ack{{0, "completed", result{err: "invalid or expired lease"}}}},
+		"late": {autoAck: true, acks: []ack{
+			{0, "completed", result{success: true, noop: true}}, {1, "failed", result{err: "already committed"}},
+		}},
+	} {
+		t.Run(queue, func(t *testing.T) {
 			t.Parallel()
-			queue := "ack-" + strings.ReplaceAll(name, " ", "-")
-			if r := c.call(t, "POST", "/api/v1/configure", fmt.Sprintf(`{"queue":%q,"options":{%s}}`, queue, tt.options)); r.status != http.StatusOK {
-				t.Fatalf("configure: %d %s", r.status, r.body)
+			c.push(t, items(queue, "p", "t", 3))
+			messages := c.pop(t, queue, fmt.Sprint("batch=3&autoAck=", tt.autoAck)).Messages
+			if len(messages) != 3 {
+				t.Fatalf("popped %d messages", len(messages))
 			}
-			c.push(t, items(queue, "p", "t", 5))
-			got := c.pop(t, queue, "batch=5"+tt.query)
-			if len(got.Messages) != 5 {
-				t.Fatalf("popped %d messages", len(got.Messages))
+			var request []m
+			for _, a := range tt.acks {
+				item := ackOf(messages[a.offset], a.status)
+				switch {
+				case tt.autoAck:
+					delete(item, "leaseId")
+				case tt.lease != "":
+					item["leaseId"] = tt.lease
+				}
+				request = append(request, item)
 			}
-			var acks []m
-			var offsets []int
-			for i, status := range tt.acks {
-				if status == "" {
-					continue
-				}
-				a := ackOf(got.Messages[i], status)
-				switch tt.lease {
-				case "none":
-					delete(a, "leaseId")
-				case "wrong":
-					a["leaseId"] = "00000000-0000-7000-8000-000000000000"
-				}
-				acks, offsets = append(acks, a), append(offsets, i)
+			results := c.ack(t, request, nil)
+			if len(results) != len(request) {
+				t.Fatalf("got %d results for %d acks", len(results), len(request))
 			}
-			for i, r := range c.ack(t, acks, nil) {
-				w, checked := tt.want[offsets[i]]
-				if !checked {
-					continue
-				}
-				text := ""
+			for i, r := range results {
+				want := tt.acks[i].want
+				got := result{success: r.Success, released: r.LeaseReleased, dlq: r.DLQ, noop: r.Noop}
 				if r.Error != nil {
-					text = *r.Error
+					got.err = *r.Error
 				}
-				if r.Success != w.success || r.LeaseReleased != w.released || r.DLQ != w.dlq || r.Noop != w.noop || !strings.Contains(text, w.err) || (w.err == "" && text != "") {
-					t.Errorf("offset %d: got %+v (%s), want %+v", offsets[i], r, text, w)
+				if want.err != "" && strings.Contains(got.err, want.err) {
+					got.err = want.err
 				}
-				if r.TransactionID != fmt.Sprintf("t-%d", offsets[i]) || r.Index != i {
-					t.Errorf("result %d answers %s", i, r.TransactionID)
+				if got != want || r.Index != i || r.TransactionID != messages[tt.acks[i].offset].TransactionID {
+					t.Errorf("result %d is %+v with the index %d and the id %s, want %+v", i, got, r.Index, r.TransactionID, want)
 				}
-			}
-			next := c.pop(t, queue, "batch=5")
-			var offs []int64
-			for _, msg := range next.Messages {
-				offs = append(offs, msg.Offset)
-				if msg.DeliveryAttempt != tt.attempt {
-					t.Errorf("offset %d: delivery attempt %d, want %d", msg.Offset, msg.DeliveryAttempt, tt.attempt)
-				}
-			}
-			if fmt.Sprint(offs) != fmt.Sprint(tt.next) {
-				t.Errorf("the next pop got %v, want %v", offs, tt.next)
 			}
 		})
 	}
