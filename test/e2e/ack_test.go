@@ -194,6 +194,7 @@ func TestLeases(t *testing.T) {
 
 func TestAnAckWithTheNextBatchIsBilledAsBothCalls(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	c := shared(t).newCluster(t, "")
 	op := c.asOperator(t)
 	created := op.want(201, "POST /clusters/"+c.slug+"/keys", m{"name": "worker", "scopes": []string{"produce", "consume"}})

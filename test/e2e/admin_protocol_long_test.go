@@ -55,14 +55,14 @@ func TestAdminWritesRaceAcrossGateways(t *testing.T) {
 		t.Errorf("edits of one version: %v, want one winner", statuses)
 	}
 
-	const create, body = "POST /clusters/orders/keys", `{"name":"once","scopes":["read"]}`
+	const create, body = "POST /clusters/orders/keys", `{"name":"only-once","scopes":["read"]}`
 	once := header("Idempotency-Key", "deploy-1")
-	op.with(once).want(400, create, `{"name":"once","scopes":["read"],"limits":{"speed":1}}`) // a failure does not use up the key
+	op.with(once).want(400, create, `{"name":"only-once","scopes":["read"],"limits":{"speed":1}}`) // a failure does not use up the key
 	statuses, secrets := race(op.with(once), create, body)
 	if statuses[201] != 8 || len(secrets) != 1 || secrets[""] > 0 {
 		t.Errorf("repeats: statuses %v with %d secrets, want the same secret for all", statuses, len(secrets))
 	}
-	op.get("/clusters/orders/keys?q=once").has(`{"items":[{"name":"once"}]}`)
+	op.get("/clusters/orders/keys?q=only-once").has(`{"items":[{"name":"only-once"}]}`)
 	op.with(once).want(409, create, `{"name":"other","scopes":["read"]}`).has(`{"field":"Idempotency-Key"}`)
 	var stored []byte
 	if err := f.db.QueryRow(t.Context(), "SELECT response FROM queengate.idempotent_responses").Scan(&stored); err != nil || strings.Contains(string(stored), "qk_live") {

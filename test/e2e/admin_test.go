@@ -25,6 +25,7 @@ func (a adminClient) awaitPush(status int) {
 
 func TestAdminLimitsApplyToTraffic(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	op, slug := shared(t).asOperator(t), uniqueSlug()
 	path := "/clusters/" + slug
 	op.want(201, "POST /plans", m{"code": slug, "limits": m{"max_msgs_per_sec": 0.001, "msgs_burst": 2, "max_queues": 5}})

@@ -13,6 +13,7 @@ import (
 
 func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	f := startFleet(t, 1, stack.Options{Redis: true})
 	ctx, operatorKey := t.Context(), "qa_"+uniqueSlug()+"-billing-0123456789abcdef0123456789"
 	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))

@@ -73,6 +73,7 @@ func redriveEnded(r redriveState) bool { return r.State != "running" }
 func TestTheBillEqualsTheClientsLedgerWithEveryFeature(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
+	avoidMonthEnd()
 	q := shared(t).newStreamQuery(t, `{"monthly_msgs_quota":100000}`) // it has pushed and popped one message
 	c, op := q.cluster, shared(t).asOperator(t)
 	plan := op.newPlan()
@@ -166,6 +167,7 @@ func TestTheBillEqualsTheClientsLedgerWithEveryFeature(t *testing.T) {
 func TestARedriveReservesItsMonthlyQuota(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
+	avoidMonthEnd()
 	c := shared(t).newCluster(t, `{"monthly_msgs_quota":59}`)
 	app, op := c.asTenant(t), c.asOperator(t)
 	app.failMessages("q", 30)

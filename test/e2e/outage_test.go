@@ -148,6 +148,7 @@ func merge(a, b m) m {
 // it does not start. When the database is back it is followed again.
 func TestTheControlDatabaseStops(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	control := pgtest.NewServer(t, nil)
 	f := startFleet(t, 1, stack.Options{DSN: pgtest.DSN(t), ControlDSN: control.DSN()})
 	var pushed int64

@@ -14,6 +14,7 @@ import (
 // The month's use outlives the processes, and its marks are told once.
 func TestAMonthOutlivesTheGateway(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	s := start(t, stack.Options{})
 	c := s.newCluster(t, `{"monthly_msgs_quota":10}`)
 	c.push(t, items("q", "p", "a", 8))

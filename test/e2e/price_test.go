@@ -36,6 +36,7 @@ func TestAPricePatchChangesOnlyWhatItNames(t *testing.T) {
 
 func TestPreviewsShowTheCostBeforeAndAfter(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	op := shared(t).asOperator(t)
 	slug, queues := op.newTenant()
 	plan := op.want(201, "POST /plans", m{"code": uniqueSlug(), "price": m{"currency": "EUR", "monthly_fee": "49"}}).text("code")

@@ -15,6 +15,7 @@ import (
 
 func TestStatementsFromRealTraffic(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	s := start(t, stack.Options{})
 	op := s.asOperator(t)
 	slug, queues := op.newTenant()

@@ -45,12 +45,13 @@ func TestOperatorSeesFindingsAndBacklogsOfAllClusters(t *testing.T) {
 	s := start(t, stack.Options{Env: []string{quickChecks}})
 	op := s.asOperator(t)
 	failing, dead := s.newCluster(t, `{"max_retained_bytes":1000000}`), s.newCluster(t, `{}`)
+	const cardNumber = "4111111111111111" // too long to occur in an id or a time
 	failing.push(t, items(`a "queue"`, "p", "t", 2))
 	for c, status := range map[*cluster]string{failing: "failed", dead: "dlq"} {
 		c.push(t, items("orders", "p", "t", 5))
 		job := c.pop(t, "orders", "consumerGroup=g&subscriptionMode=all&wait=true").Messages[0]
 		ack := m{"transactionId": job.TransactionID, "partitionId": job.PartitionID, "leaseId": job.LeaseID}
-		ack["status"], ack["error"] = status, "card 4111"
+		ack["status"], ack["error"] = status, "card "+cardNumber
 		c.ack(t, []m{ack}, "g")
 	}
 
@@ -60,7 +61,7 @@ func TestOperatorSeesFindingsAndBacklogsOfAllClusters(t *testing.T) {
 		{"cluster":%q,"kind":"failing_jobs","severity":"critical","queue":"orders","group":"g"},
 		{"cluster":%q,"text":"1 dead letter to review in orders","link":"/dashboard/dead-letters?queue=orders&cluster=%[2]s"}]}`,
 		failing.slug, dead.slug)
-	if strings.Contains(string(all.body), "4111") {
+	if strings.Contains(string(all.body), cardNumber) {
 		t.Errorf("a job's error is shown to the operator: %s", all.body)
 	}
 	if got := reader.allPages("/findings", "cluster"); !slices.Equal(got, []string{failing.slug, dead.slug}) {

@@ -92,6 +92,7 @@ func TestScopedTokensFollowTheClustersState(t *testing.T) {
 func TestScopedTokensUseNeitherRateNorUsage(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
+	avoidMonthEnd()
 	op := shared(t).asOperator(t)
 	slug := uniqueSlug()
 	op.want(201, "POST /plans", m{"code": slug, "limits": m{"max_req_per_sec": 0, "max_queues": 1, "max_retention_seconds": 60}})

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -171,7 +172,7 @@ func TestTracesReachFromTheClientToTheDatabase(t *testing.T) {
 		body := m{"items": []m{{"queue": "canary-queue", "transactionId": txn, "payload": canary}}}
 		return c.call(t, "POST", "/api/v1/push", body, opts...)
 	}
-	pushed := push("t-0", header("Traceparent", caller), header("Tracestate", "evil=1"))
+	pushed := push("t-0", header("Traceparent", caller), header("Tracestate", "clientstate=1"))
 	popped := c.call(t, "GET", "/api/v1/pop/queue/canary-queue?consumerGroup=canary-group&subscriptionMode=all", nil)
 	got := decode[popAnswer](t, popped.body)
 	if len(got.Messages) != 1 {
@@ -252,10 +253,14 @@ func TestTracesReachFromTheClientToTheDatabase(t *testing.T) {
 		t.Error("no round trip of 200 pushes by eight clients was shared, or none links to the others")
 	}
 
-	for _, secret := range []string{c.full, c.full[len("qk_test_"):], "Bearer", canary, "canary", collectorKey, "evil", "eyJ"} {
+	for _, secret := range []string{c.full, c.full[len("qk_test_"):], "Bearer", canary, "canary", collectorKey, "clientstate"} {
 		if strings.Contains(r.text, secret) {
 			t.Errorf("%q is in the spans", secret)
 		}
+	}
+	// Every JWT begins with eyJ, but three characters alone also occur in the random bytes of span ids.
+	if token := regexp.MustCompile(`eyJ[\w-]{7,}`).FindString(r.text); token != "" {
+		t.Errorf("the token %s is in the spans", token)
 	}
 	for _, sent := range r.auth {
 		if sent != collectorKey {

@@ -13,6 +13,7 @@ import (
 func TestUsageOutlivesItsTenant(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
+	avoidMonthEnd()
 	s := shared(t)
 	op := s.asOperator(t)
 	slug, app := op.newTenant()

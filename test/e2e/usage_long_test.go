@@ -50,6 +50,7 @@ func (u *usageTotals) traffic(f *fleet) {
 
 func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	ctx, database := t.Context(), pgtest.NewServer(t, nil)
 	f := startFleet(t, 1, stack.Options{ControlDSN: database.DSN()})
 	f.addGateway()

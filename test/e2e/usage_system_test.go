@@ -14,6 +14,7 @@ import (
 
 func TestUsageSeparatesUnknownOutcomes(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/api/v1/push" {
 			http.Error(w, `{"code":"database_unavailable","outcome":"unknown"}`, http.StatusServiceUnavailable)

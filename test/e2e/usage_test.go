@@ -22,6 +22,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// avoidMonthEnd waits for the next month if it is about to begin. Monthly reports and quotas would start anew during the test.
+func avoidMonthEnd() {
+	_, _, end := meter.MonthOf(time.Now(), nil)
+	if left := time.Until(end); left < 2*time.Minute {
+		time.Sleep(left)
+	}
+}
+
 // usageTotals is a client's own ledger.
 type usageTotals struct{ requests, refusals, stored, delivered, quota, bytesIn, bytesOut int64 }
 
@@ -94,6 +102,7 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 func TestARaisedMonthlyQuotaWarnsAgain(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
+	avoidMonthEnd()
 	c := shared(t).newCluster(t, "")
 	for _, allowance := range []int{10, 20} {
 		c.override(t, fmt.Sprintf(`{"monthly_msgs_quota":%d}`, allowance))
@@ -108,6 +117,7 @@ func TestARaisedMonthlyQuotaWarnsAgain(t *testing.T) {
 
 func TestUsageReports(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	c := shared(t).newCluster(t, `{"monthly_msgs_quota":100}`)
 	op, report := c.asOperator(t), "/usage?group=month&cluster="+c.slug
 	const formula = `=1+1;@SUM(A1),"x"`

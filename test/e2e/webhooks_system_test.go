@@ -44,6 +44,7 @@ func receiveWebhooks(t *testing.T, secret string, events chan<- string) http.Han
 
 func TestWebhooksReportQuotasAndStatus(t *testing.T) {
 	t.Parallel()
+	avoidMonthEnd()
 	s := start(t, stack.Options{Env: []string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}})
 	mux, events := http.NewServeMux(), make(chan string, 100)
 	receiver := httptest.NewServer(mux)
