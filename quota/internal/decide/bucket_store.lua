@@ -7,14 +7,12 @@ local EXCESS_GATEWAY = -1 -- the same for the excess
 local function share_from_lease(b, lease)
   local share = read_share(lease.sequence, 0)
   b.share, share.expires = share, lease.expires
-  b.level = b.level + lease.tokens -- gateways of 0.10.0 move one token of a request share into its lease
   refill_share(b, now - b.at)
 end
 
 -- share_to_lease is the reverse.
 local function share_to_lease(b)
   local share = b.share
-  share.bucket_level, share.bucket_at = b.level, b.at
   return {gateway = SHARE_GATEWAY, tokens = 0, expires = share.expires, sequence = append_share(nil, share)}
 end
 

@@ -107,7 +107,7 @@ func TestStoredValuesKeepTheirLayout(t *testing.T) {
 	want := []string{
 		"[6000016,500055,111,3000010,40000000,2000000,100,2999984,111,17," + // the bucket
 			"7,4000000,2000100,5," + // a lease
-			"0,0,76666710,[4,125011,10000000,6000016,111]]", // the producers' share
+			"0,0,76666710,[4,125011,10000000]]", // the producers' share
 		"[7,3,8,60000100]",
 	}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
@@ -115,24 +115,19 @@ func TestStoredValuesKeepTheirLayout(t *testing.T) {
 	}
 }
 
-// Each bucket holds six tokens and an open share.
-func TestBucketsOfReleasedGatewaysAreRead(t *testing.T) {
-	client := newClient(t)
-	for release, value := range map[string]string{
-		"0.10.0":                      "[5000000,0,111,3000000,40000000,0,0,0,0,0, 0,1000000,9000000,[4,0,10000000,5000000,111]]",
-		"0.4.0 after a later release": "[5000000,0,111,3000000,40000000,0,0,0,0,0, 0,1000000,9000000,[4,0,10000000,8000000,100]]",
-	} {
-		keys := newKeys("7", "b")
-		const store = `return redis.call('SET', KEYS[7], cmsgpack.pack(cjson.decode(ARGV[1])))`
-		if err := client.Eval(t.Context(), store, keys, value).Err(); err != nil {
-			t.Fatal(err)
-		}
-		rate := Rate{PerSecond: 3e6, Burst: 40e6, ShareCapacity: 10e6, Mode: Enforce, Amount: 1e6, Need: 1e6}
-		var r Reply
-		r.Decode(run(t, client, keys, 111, Call{Action: Admit, Connected: 1, Gateways: 1, Rates: []Rate{rate}}))
-		if r.Refused || r.Rates[0].Level != 6e6 {
-			t.Errorf("as saved by %s: got %+v, want an admission at a level of six", release, r)
-		}
+// The bucket holds six tokens and an open share, which has two more fields than today's.
+func TestABucketOfAReleasedGatewayIsRead(t *testing.T) {
+	client, keys := newClient(t), newKeys("7", "b")
+	const value = "[6000000,0,111,3000000,40000000,0,0,0,0,0, 0,0,9000000,[4,0,10000000,6000000,111]]"
+	const store = `return redis.call('SET', KEYS[7], cmsgpack.pack(cjson.decode(ARGV[1])))`
+	if err := client.Eval(t.Context(), store, keys, value).Err(); err != nil {
+		t.Fatal(err)
+	}
+	rate := Rate{PerSecond: 3e6, Burst: 40e6, ShareCapacity: 10e6, Mode: Enforce, Amount: 1e6, Need: 1e6}
+	var r Reply
+	r.Decode(run(t, client, keys, 111, Call{Action: Admit, Connected: 1, Gateways: 1, Rates: []Rate{rate}}))
+	if r.Refused || r.Rates[0].Level != 6e6 {
+		t.Errorf("got %+v, want an admission at a level of six", r)
 	}
 }
 

@@ -1,7 +1,8 @@
 package decide
 
 // The values that the script keeps in Redis. Each is a flat MessagePack array of these structs' fields, in order. Gateways of
-// different releases read each other's values, so a field may be renamed, but never added, moved or removed.
+// different releases read each other's values, so a field may be renamed, but never added or moved. The last field of storedShare
+// can go once the last release does not read it.
 
 // storedBucket starts the value of a bucket. Any number of storedLease follow it.
 type storedBucket struct {
@@ -30,8 +31,6 @@ type storedLease struct {
 type storedShare struct {
 	Level, Remainder int64
 	Capacity         int64
-
-	BucketLevel, BucketAt int64 // copies of the bucket's, which only gateways of 0.10.0 read
 }
 
 // storedReservation is one gateway's reservation of a quota. quotas.lua describes the hash that holds the list.
