@@ -107,8 +107,6 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 
 // livez responds 200 as long as the process serves.
 func (b *Broker) livez(x *httpapi.Exchange) error {
-	x.Ctx.Response.Header.Set(wire.HeaderSpoolOption, "true")
-	x.Ctx.Response.Header.Set(wire.HeaderJobIDOptions, "true")
 	if claims, ok := b.verifier.GatewayClaims(&x.Ctx.Request.Header, x.Begin); ok {
 		b.answerAnnouncement(x, &claims)
 	}

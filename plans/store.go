@@ -125,7 +125,7 @@ const (
 	sqlCutoffs = `SELECT id, tenant_id, issuer_id, cluster_id, coalesce(subject, ''), not_before FROM queengate.token_cutoffs`
 )
 
-// sqlCellDatabases is not part of sqlCells, so that a gateway of 0.10.0 can read the snapshot file.
+// sqlCellDatabases is not part of sqlCells, because snapshot files store their rows by statement.
 const sqlCellDatabases = `SELECT slug, database_id FROM (SELECT * FROM queengate.cells WHERE database_id IS NOT NULL) AS contacted`
 
 // sqlIssuerExtras is not part of sqlIssuers for the same reason. Without its row, an issuer admits less.

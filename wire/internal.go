@@ -18,7 +18,6 @@ type UsageQuestion struct {
 type UsageAnswer struct {
 	Tenants []TenantUsage `json:"tenants"`
 
-	Metered  bool           `json:"metered,omitzero"`  // the broker has answered MeterQuestion.Meter
 	Redrives []RedriveUsage `json:"redrives,omitzero"` // those that run or are not fully billed
 }
 

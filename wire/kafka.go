@@ -39,8 +39,6 @@ func init() {
 	add("group-topics", ClassConsume, CostSettle, AccessReadOnly, FlowRead, "")
 	add("epoch-ends", ClassConsumeOrRead, CostRequest, AccessReadOnly, FlowRead, "")
 	add("check-sequences", ClassProduce, CostRequest, AccessWriteOnly, FlowRead, "")
-	add("create-topic-with-policy", ClassQueueAdmin, CostConfigure, AccessReadWrite, FlowWrite, "queue_configured")
-	add("alter-topic-with-policy", ClassQueueAdmin, CostConfigure, AccessReadWrite, FlowWrite, "queue_configured")
 }
 
 // KafkaRoute returns the route with the given path that gateways use for Kafka clients, or nil. Such routes are not in

@@ -1,8 +1,5 @@
 package wire
 
-// HeaderSpoolOption is sent by a broker on /livez to say that it honours spool=false. Gateways of 0.10.0 require it.
-const HeaderSpoolOption = "X-Queen-Spool-Option"
-
 // Spooling says which pushes a broker may buffer while its database is unavailable.
 type Spooling int
 

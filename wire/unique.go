@@ -1,9 +1,5 @@
 package wire
 
-// HeaderJobIDOptions is sent by a broker on /livez to say that it honours dedupUntil and replace.
-// Gateways of 0.10.0 require it.
-const HeaderJobIDOptions = "X-Queen-Job-Id-Options"
-
 // DedupUntil says how long the newest job with a push's transaction id makes that push a duplicate. The zero value means the
 // queue's whole deduplication window, which also bounds the others.
 type DedupUntil string

@@ -100,7 +100,7 @@ WHERE before < 262144`)
     n.live, n.live > 0 OR EXISTS (SELECT FROM queen.fences WHERE tenant = $1 AND state IN ('copying', 'paused', 'frozen')),
     NOT EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1
         AND (q.encryption_enabled OR EXISTS (SELECT FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.sealed))),
-    EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1 AND q.unordered), queen.count_idle_rows($1)
+    queen.count_idle_rows($1)
 FROM queen.count_rows($1, '{live}', 5000000) AS n (live)`)
 )
 
@@ -221,10 +221,10 @@ func (t *transferStep) describe(ctx context.Context) error {
 	for _, table := range tables {
 		fmt.Fprintln(digest, table.Name, table.Method, table.Names, table.Types)
 	}
-	t.out.Broker = &movewire.Broker{Schema: fmt.Sprintf("%.8x", digest.Sum(nil)), Unordered: true}
+	t.out.Broker = &movewire.Broker{Schema: fmt.Sprintf("%.8x", digest.Sum(nil))}
 	if t.in.Number == 1 {
 		size := new(movewire.Size)
-		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain, &size.Unordered, &size.IdleRows); err != nil {
+		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain, &size.IdleRows); err != nil {
 			return err
 		}
 		t.out.Size = size

@@ -52,10 +52,6 @@ var (
 	GroupTopics     = route("group-topics")      // a group's name; responds with the topics in which it has offsets
 )
 
-// WithPolicy has the routes that gateways of 0.10.0 call instead of CreateTopic and AlterTopic if a change sets Compact or
-// CompactDelete. Brokers serve both forms alike.
-var WithPolicy = map[*wire.Route]*wire.Route{CreateTopic: route("create-topic-with-policy"), AlterTopic: route("alter-topic-with-policy")}
-
 // The values of cleanup.policy as they are stored. The default, delete, is stored as "".
 const (
 	Compact       = "compact"

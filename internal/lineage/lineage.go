@@ -117,10 +117,5 @@ const (
 )
 
 // Refusal is the error text for a token that a broker has not accepted.
-const Refusal = refusalCause +
+const Refusal = "the cell serves another control database, of which this one may be a restored copy; " +
 	"to replace the other, stop its gateways and run `queengate reconcile --take-over`; to test a backup, run `queengate rehearse`"
-
-const refusalCause = "the cell serves another control database, of which this one may be a restored copy; "
-
-// IsRefusal reports whether text is the Refusal of this or the previous release.
-func IsRefusal(text string) bool { return strings.HasPrefix(text, refusalCause) }

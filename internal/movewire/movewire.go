@@ -142,20 +142,18 @@ type Broker struct {
 	ActiveKey    string    `json:"active_key"` // id of the key that it encrypts with
 	Database     string    `json:"database"`   // equal for two brokers only if they use one database; a restart changes it
 	MaxBodyBytes int       `json:"max_body_bytes"`
-	Spooled      int       `json:"spooled"`   // messages of the tenant
-	Unordered    bool      `json:"unordered"` // always true; only gateways and commands of 0.10.0 read it
-	Precopy      bool      `json:"precopy"`   // it can copy partitions and cursors before the pause
-	Rescue       bool      `json:"rescue"`    // its database is a restored backup: the setting broker.rescue
+	Spooled      int       `json:"spooled"` // messages of the tenant
+	Precopy      bool      `json:"precopy"` // it can copy partitions and cursors before the pause
+	Rescue       bool      `json:"rescue"`  // its database is a restored backup: the setting broker.rescue
 }
 
 // Size is how much a tenant has in a cell.
 type Size struct {
-	Bytes     int64 `json:"bytes"`     // as the storage and KV limits count them
-	LiveRows  int64 `json:"live_rows"` // the rows that are copied during the pause
-	IdleRows  int64 `json:"idle_rows"` // those of them that can probably be copied before it
-	Served    bool  `json:"served"`    // the cell has data of the tenant that no transfer is bringing or deleting
-	Plain     bool  `json:"plain"`     // no queue is encrypted or has encrypted data
-	Unordered bool  `json:"unordered"` // some queue is; only gateways and commands of 0.10.0 read it
+	Bytes    int64 `json:"bytes"`     // as the storage and KV limits count them
+	LiveRows int64 `json:"live_rows"` // the rows that are copied during the pause
+	IdleRows int64 `json:"idle_rows"` // those of them that can probably be copied before it
+	Served   bool  `json:"served"`    // the cell has data of the tenant that no transfer is bringing or deleting
+	Plain    bool  `json:"plain"`     // no queue is encrypted or has encrypted data
 }
 
 // Cursor is a position in the current round.

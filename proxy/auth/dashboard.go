@@ -13,11 +13,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const (
-	dashboardIssuer = "urn:queengate:dashboard"
-	// scopedIssuer is the issuer with which gateways of 0.10.0 sign a token that has a scope.
-	scopedIssuer = "urn:queengate:scoped"
-)
+const dashboardIssuer = "urn:queengate:dashboard"
 
 // DashboardToken is a bearer token derived from a login session. It states no roles: the user's current ones apply.
 type DashboardToken struct {

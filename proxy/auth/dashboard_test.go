@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
@@ -59,18 +58,6 @@ func TestScopedTokenHasNoRole(t *testing.T) {
 	p, err := v.Verify(snap, Request{Authorization: []byte("Bearer " + token), Now: now})
 	if err != nil || p.Scope != wire.TokenScopeConfiguration || SeesPayloads(snap, &p, cluster) {
 		t.Fatalf("got %+v, %v", p, err)
-	}
-	var claims dashboardClaims
-	parsed, _, err := jwt.NewParser().ParseUnverified(token, &claims)
-	if err != nil {
-		t.Fatal(err)
-	}
-	claims.Issuer = "urn:queengate:scoped"
-	if token, err = parsed.SignedString(key); err != nil {
-		t.Fatal(err)
-	}
-	if old, err := v.Verify(snap, Request{Authorization: []byte("Bearer " + token), Now: now}); err != nil || old.Scope != p.Scope {
-		t.Errorf("as a gateway of 0.10.0 signs it: got %+v, %v", old, err)
 	}
 	for class := range grants {
 		if Allow(snap, &p, cluster, wire.Class(class)) == nil {

@@ -93,7 +93,7 @@ func (v *Verifier) parseToken(snap *plans.Snapshot, token string, r *Request) (*
 	switch {
 	case v.tokens != nil && stated == v.issuer:
 		s, err = v.turns.run(uuid.Nil, r, func() (*session, error) { return v.parseOurs(token, r.Now) })
-	case stated == dashboardIssuer || stated == scopedIssuer:
+	case stated == dashboardIssuer:
 		s, err = v.turns.run(uuid.Nil, r, func() (*session, error) { return v.parseDashboard(token, r.Now) })
 	case stated == "":
 		err = bearer.Refuse(bearer.BadClaims, nil)

@@ -119,7 +119,7 @@ func validOnly(names []string, valid func(string) bool) []string {
 func (api *API) changeTopic(x *httpapi.Exchange, c kafkawire.TopicChange) error {
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	create := x.Route != kafkawire.AlterTopic && x.Route != kafkawire.WithPolicy[kafkawire.AlterTopic]
+	create := x.Route != kafkawire.AlterTopic
 	if err := api.DB.ChangeKafkaTopic(ctx, x.Caller.Tenant, c, create, x.Caller.Caps); err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func meterTenants(ctx context.Context, x *httpapi.Exchange, db Store, req *wire.
 	if err != nil {
 		return err
 	}
-	answer := wire.UsageAnswer{Tenants: make([]wire.TenantUsage, len(used)), Metered: true, Redrives: redrives}
+	answer := wire.UsageAnswer{Tenants: make([]wire.TenantUsage, len(used)), Redrives: redrives}
 	for i, u := range used {
 		answer.Tenants[i] = wire.TenantUsage{
 			Tenant: u.Tenant, RetainedBytes: u.RetainedBytes, Queues: u.Queues, ComputedAt: u.ComputedAt, KVBytes: kv[u.Tenant],

@@ -162,7 +162,7 @@ func (b *Broker) recordResponse(resp *Response) {
 func (b *Broker) rejectionCause(resp *Response) string {
 	var body struct{ Error string }
 	_ = json.Unmarshal(resp.Peek(), &body) // any other body names no cause
-	if strings.Contains(body.Error, "broker.cell") || databaseid.IsRefusal(body.Error) || lineage.IsRefusal(body.Error) {
+	if strings.Contains(body.Error, "broker.cell") || databaseid.IsRefusal(body.Error) || body.Error == lineage.Refusal {
 		return body.Error
 	}
 	return fmt.Sprintf("check that broker.cell_keys has the gateway's public key, that broker.cell is %q, and that the clocks agree", b.Pool.Cell)
