@@ -175,7 +175,7 @@ func replaceRoutines(ctx context.Context, tx pgx.Tx, set Set) error {
 		changed[r.name] = r.hash
 	}
 	if stored < generation {
-		changed[set.generationRow()] = formatGeneration(stored)
+		changed[set.generationRow()] = generationText
 	}
 	if len(changed) == 0 {
 		return nil

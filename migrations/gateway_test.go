@@ -99,8 +99,18 @@ func TestEveryWriterIsAuditedAndAnnounced(t *testing.T) {
 		{"SELECT queengate.set_api_key_restriction($1, $2, '{\"kv\": [\"a\"]}')", []any{w.acmeMain, w.key}, "api_key_restricted", []string{"key"}},
 		{"SELECT queengate.revoke_api_key($1, $2)", []any{w.acmeMain, w.key}, "api_key_revoked", []string{"key"}},
 		{"SELECT queengate.revoke_session('token-1', now() + interval '1 hour')", nil, "session_revoked", []string{"session"}},
-		{"SELECT queengate.set_issuer($1, 'ci', 'https://ci.example', 'queengate', $2)", []any{w.acme, someRules}, "issuer_set", []string{"issuer"}},
-		{"SELECT queengate.set_issuer($1, 'ci', 'https://ci.example', 'queues', $2)", []any{w.acme, someRules}, "issuer_set", []string{"issuer"}},
+		{
+			`SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queengate"', $2, NULL, '{RS256}', NULL)`,
+			[]any{w.acme, someRules},
+			"issuer_set",
+			[]string{"issuer"},
+		},
+		{
+			`SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queues"', $2, NULL, '{RS256}', NULL)`,
+			[]any{w.acme, someRules},
+			"issuer_set",
+			[]string{"issuer"},
+		},
 		{"SELECT queengate.set_issuer_active($1, 'ci', false)", []any{w.acme}, "issuer_active_set", []string{"issuer"}},
 		{"SELECT queengate.revoke_issuer_tokens($1, 'ci', 'job-7')", []any{w.acme}, "issuer_tokens_revoked", []string{"cutoff"}},
 		{"SELECT queengate.revoke_issuer_tokens($1, 'ci')", []any{w.acme}, "issuer_tokens_revoked", []string{"cutoff"}},
@@ -509,7 +519,8 @@ func TestDeletedTenantLeavesItsAuditAndNoAddress(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.exec("SELECT queengate.bootstrap_tenant('acme', 'Acme', 'acme-two', 'free', 'eu1', 'boss@acme.example')")
-	w.exec("SELECT queengate.set_issuer($1, 'ci', 'https://ci.example', 'queengate', '[{\"claim\": \"email\", \"value\": \"ann@acme.example\", \"roles\": [\"admin\"]}]')", w.acme)
+	w.exec(`SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queengate"',
+		'[{"claim": "email", "value": "ann@acme.example", "roles": ["admin"]}]', NULL, '{RS256}', NULL)`, w.acme)
 	w.exec("SELECT queengate.revoke_issuer_tokens($1, 'ci', 'ann@acme.example')", w.acme)
 	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", w.acme)
 	for _, c := range scan[[]uuid.UUID](w, "SELECT array_agg(id) FROM queengate.clusters WHERE tenant_id = $1", w.acme) {

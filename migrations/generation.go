@@ -33,16 +33,9 @@ var servers = map[Set][]string{
 // skipsRelease reports whether a database of this generation is older than the last release. A new one has generation 0.
 func skipsRelease(stored int) bool { return stored > 0 && stored < generation-1 }
 
-// formatGeneration returns the text that replaces a stored generation.
-//
-// Programs up to 0.10.0 accept every higher number. They refuse any other text, and quote it in their error. An installation
-// that skips 0.10.0 needs none of them any more, so its text has a notice that keeps them from starting.
-func formatGeneration(stored int) string {
-	if skipsRelease(stored) {
-		return fmt.Sprintf("%d (%v)", generation, ErrTooOld)
-	}
-	return strconv.Itoa(generation)
-}
+// generationText is the generation as a database stores it. Programs up to 0.10.0 accept every higher number, but refuse any other
+// text and quote it in their error. The notice after the number therefore keeps them from starting.
+var generationText = fmt.Sprintf("%d (%v)", generation, ErrTooOld)
 
 // parseGeneration reads a stored generation, which is empty in a new database. It can return ErrTooOld.
 func parseGeneration(text string) (int, error) {

@@ -131,7 +131,7 @@ func TestOrdinarySessionsDoNotStopAMigration(t *testing.T) {
 			}
 			// Programs up to 0.10.0 start only if it is a number.
 			text := storedGeneration(t, conn)
-			if _, err := strconv.Atoi(text); (err != nil) != (tc.from == older) {
+			if _, err := strconv.Atoi(text); err == nil {
 				t.Errorf("after a migration from generation %d, the generation is %q", tc.from, text)
 			}
 		})

@@ -19,9 +19,16 @@ func TestIssuersAreHeldToTheirBounds(t *testing.T) {
 		unknown, taken, invalid, check, state = "P0002", "23505", "22023", "23514", "55000"
 		missing                               = "23502"
 	)
-	w.exec("SELECT queengate.set_issuer($1, 'known', 'https://known.example', 'queengate', $2)", w.acme, someRules)
-	set := func(args string) string { return "SELECT queengate.set_issuer($1, " + args + ")" }
-	rules := func(text string) string { return set("'x', 'https://x.example', 'a', '" + text + "'") }
+	put := func(name, issuer, audience, rules, keysURL, algorithms string) string {
+		return fmt.Sprintf("SELECT queengate.put_issuer($1, '%s', '%s', to_jsonb(%s::text), %s, %s, '%s', NULL)",
+			name, issuer, audience, rules, keysURL, algorithms)
+	}
+	named := func(name, issuer string) string { return put(name, issuer, "'a'", "'[]'", "NULL", "{RS256}") }
+	set := func(audience, rules, keysURL, algorithms string) string {
+		return put("x", "https://x.example", audience, rules, keysURL, algorithms)
+	}
+	w.exec(named("known", "https://known.example"), w.acme)
+	rules := func(text string) string { return set("'a'", "'"+text+"'", "NULL", "{RS256}") }
 	rule := func(text string) string { return rules("[" + text + "]") }
 	with := func(member string) string {
 		return rule(`{"claim": "c", "value": "v", "roles": ["viewer"], ` + member + `}`)
@@ -30,26 +37,26 @@ func TestIssuersAreHeldToTheirBounds(t *testing.T) {
 		want, sql string
 		tenant    uuid.UUID
 	}{
-		"an issuer":                              {"", set("'x', 'https://x.example/realms/a', 'a', '[]'"), w.acme},
-		"with a key set of its own":              {"", set("'x', 'https://x.example', 'a', '[]', 'https://keys.example:8443/k?v=1'"), w.acme},
-		"with one algorithm":                     {"", set("'x', 'https://x.example', 'a', '[]', NULL, '{ES256}'"), w.acme},
-		"the same issuer of another tenant":      {"", set("'known', 'https://known.example', 'a', '[]'"), w.rival},
-		"of nobody":                              {unknown, set("'x', 'https://x.example', 'a', '[]'"), uuid.New()},
-		"under a second name":                    {taken, set("'x', 'https://known.example', 'a', '[]'"), w.acme},
-		"with a name that is no slug":            {check, set("'X:Y', 'https://x.example', 'a', '[]'"), w.acme},
-		"with a file":                            {check, set("'x', 'file:///etc/passwd', 'a', '[]'"), w.acme},
-		"with another protocol":                  {check, set("'x', 'gopher://x.example', 'a', '[]'"), w.acme},
-		"with a password":                        {check, set("'x', 'https://ann:pw@x.example', 'a', '[]'"), w.acme},
-		"with a query":                           {check, set("'x', 'https://x.example?a', 'a', '[]'"), w.acme},
-		"with a blank":                           {check, set("'x', 'https://x.example/a b', 'a', '[]'"), w.acme},
-		"with keys in a file":                    {check, set("'x', 'https://x.example', 'a', '[]', 'file:///etc/passwd'"), w.acme},
-		"without an audience":                    {missing, set("'x', 'https://x.example', NULL, '[]'"), w.acme},
-		"with an empty audience":                 {check, set("'x', 'https://x.example', '', '[]'"), w.acme},
-		"without algorithms":                     {invalid, set("'x', 'https://x.example', 'a', '[]', NULL, '{}'"), w.acme},
-		"with the algorithm none":                {invalid, set("'x', 'https://x.example', 'a', '[]', NULL, '{none}'"), w.acme},
-		"with a shared secret's algorithm":       {invalid, set("'x', 'https://x.example', 'a', '[]', NULL, '{RS256,HS256}'"), w.acme},
-		"with an algorithm of null":              {invalid, set("'x', 'https://x.example', 'a', '[]', NULL, '{NULL}'"), w.acme},
-		"without rules":                          {invalid, set("'x', 'https://x.example', 'a', NULL"), w.acme},
+		"an issuer":                              {"", named("x", "https://x.example/realms/a"), w.acme},
+		"with a key set of its own":              {"", set("'a'", "'[]'", "'https://keys.example:8443/k?v=1'", "{RS256}"), w.acme},
+		"with one algorithm":                     {"", set("'a'", "'[]'", "NULL", "{ES256}"), w.acme},
+		"the same issuer of another tenant":      {"", named("known", "https://known.example"), w.rival},
+		"of nobody":                              {unknown, named("x", "https://x.example"), uuid.New()},
+		"under a second name":                    {taken, named("x", "https://known.example"), w.acme},
+		"with a name that is no slug":            {check, named("X:Y", "https://x.example"), w.acme},
+		"with a file":                            {check, named("x", "file:///etc/passwd"), w.acme},
+		"with another protocol":                  {check, named("x", "gopher://x.example"), w.acme},
+		"with a password":                        {check, named("x", "https://ann:pw@x.example"), w.acme},
+		"with a query":                           {check, named("x", "https://x.example?a"), w.acme},
+		"with a blank":                           {check, named("x", "https://x.example/a b"), w.acme},
+		"with keys in a file":                    {check, set("'a'", "'[]'", "'file:///etc/passwd'", "{RS256}"), w.acme},
+		"without an audience":                    {missing, set("NULL", "'[]'", "NULL", "{RS256}"), w.acme},
+		"with an empty audience":                 {check, set("''", "'[]'", "NULL", "{RS256}"), w.acme},
+		"without algorithms":                     {invalid, set("'a'", "'[]'", "NULL", "{}"), w.acme},
+		"with the algorithm none":                {invalid, set("'a'", "'[]'", "NULL", "{none}"), w.acme},
+		"with a shared secret's algorithm":       {invalid, set("'a'", "'[]'", "NULL", "{RS256,HS256}"), w.acme},
+		"with an algorithm of null":              {invalid, set("'a'", "'[]'", "NULL", "{NULL}"), w.acme},
+		"without rules":                          {invalid, set("'a'", "NULL", "NULL", "{RS256}"), w.acme},
 		"a rule with roles":                      {"", rule(`{"claim": "c", "value": "v", "roles": ["admin", "viewer"]}`), w.acme},
 		"a rule with scopes":                     {"", rule(`{"claim": "c", "value": "v", "scopes": ["produce"]}`), w.acme},
 		"a rule with a path":                     {"", rule(`{"claim": ["realm_access", "roles"], "value": "v", "roles": ["viewer"]}`), w.acme},
@@ -95,9 +102,9 @@ func TestIssuersAreHeldToTheirBounds(t *testing.T) {
 		}
 	}
 	for i := range 7 {
-		w.exec("SELECT queengate.set_issuer($1, $2, $3, 'a', '[]')", w.acme, fmt.Sprintf("i%d", i), fmt.Sprintf("https://i%d.example", i))
+		w.exec(named(fmt.Sprintf("i%d", i), fmt.Sprintf("https://i%d.example", i)), w.acme)
 	}
-	_, err := w.pool.Exec(t.Context(), set("'x', 'https://x.example', 'a', '[]'"), w.acme)
+	_, err := w.pool.Exec(t.Context(), named("x", "https://x.example"), w.acme)
 	if got := pg.State(err); got != state {
 		t.Errorf("the ninth issuer: %v", err)
 	}

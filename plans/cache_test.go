@@ -349,7 +349,7 @@ func (f *fixture) steps() []step {
 			func(s *Snapshot) bool { return s.Revoked("token-1") },
 		},
 		{
-			"an issuer", "SELECT queengate.set_issuer($1, 'ci', 'https://ci.example', 'queengate', $2, NULL, '{ES256}')",
+			"an issuer", `SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queengate"', $2, NULL, '{ES256}', NULL)`,
 			[]any{f.tenant, `[{"claim": ["a", "b"], "value": "x", "roles": ["producer"], "scopes": ["read"], "clusters": ["acme-main"]}]`},
 			func(s *Snapshot) bool {
 				i := s.Issuer(f.tenant, "https://ci.example")
@@ -360,7 +360,8 @@ func (f *fixture) steps() []step {
 			},
 		},
 		{
-			"an issuer's other rules", "SELECT queengate.set_issuer($1, 'ci', 'https://ci.example', 'queengate', '[]', 'https://keys.example/k')",
+			"an issuer's other rules",
+			`SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queengate"', '[]', 'https://keys.example/k', '{RS256,ES256,EdDSA}', NULL)`,
 			[]any{f.tenant},
 			func(s *Snapshot) bool {
 				i := s.Issuer(f.tenant, "https://ci.example")

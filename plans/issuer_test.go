@@ -94,13 +94,13 @@ func TestUnchangedIssuerKeepsItsPointer(t *testing.T) {
 	f.listening()
 	rules := `[{"claim": "c", "value": "v", "roles": ["viewer"]}]`
 	for _, name := range []string{"one", "two"} {
-		f.exec("SELECT queengate.set_issuer($1, $2, 'https://' || $2 || '.example', 'a', $3)", f.tenant, name, rules)
+		f.exec(`SELECT queengate.put_issuer($1, $2, 'https://' || $2 || '.example', '"a"', $3, NULL, '{RS256}', NULL)`, f.tenant, name, rules)
 	}
 	one := func(s *Snapshot) *Issuer { return s.Issuer(f.tenant, "https://one.example") }
 	two := func(s *Snapshot) *Issuer { return s.Issuer(f.tenant, "https://two.example") }
 	f.await("the issuers", func(s *Snapshot) bool { return one(s) != nil && two(s) != nil })
 	before := f.cache.Snapshot()
-	f.exec("SELECT queengate.set_issuer($1, 'one', 'https://one.example', 'b', $2)", f.tenant, rules)
+	f.exec(`SELECT queengate.put_issuer($1, 'one', 'https://one.example', '"b"', $2, NULL, '{RS256}', NULL)`, f.tenant, rules)
 	f.await("the edit", func(s *Snapshot) bool { return one(s).Audiences[0] == "b" })
 	edited := f.cache.Snapshot()
 	if one(edited) == one(before) || two(edited) != two(before) {

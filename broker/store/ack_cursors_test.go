@@ -74,12 +74,14 @@ func TestAJobsAckSeesWhatChangedWhileItWaitedForItsCursor(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	const takeOut = "queen.store_span_cursor(queen.split_span(k, s, s.last_offset))"
+	const extend = `queen.renew_leases(ARRAY[q.tenant_id], ARRAY[s.lease], ARRAY[p.id], ARRAY[k.consumer_group],
+		ARRAY[s.first_offset], ARRAY[s.last_offset], ARRAY[s.due], ARRAY[s.expiries], '{3600}', 1)`
 	for name, c := range map[string]struct {
 		change string
 		of     int // the offset of the changed job; the ack is for 0
 		want   string
 	}{
-		"extended":          {"queen.extend_span(q.tenant_id, s.lease, 3600)", 0, "true (0,1,1,1)"},
+		"extended":          {extend, 0, "true (0,1,1,1)"},
 		"expired":           {"queen.expire_span(q.tenant_id, p.uid, k.consumer_group, 0)", 0, "false (-1,2,2,2)"},
 		"ended":             {takeOut, 0, "false (0,1,1,1)"},
 		"another job ended": {takeOut, 1, "true (1,0,0,0)"},

@@ -102,7 +102,7 @@ type Minute struct {
 }
 
 var (
-	writeMinute = statement(`SELECT queen.mark_broker_features($1) FROM queen.write_history($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`)
+	writeMinute = statement(`SELECT queen.write_history($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`)
 	purge       = statement(`SELECT queen.purge_history(clock_timestamp() - $1::bigint * interval '1 second', $2)`)
 )
 

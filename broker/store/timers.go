@@ -21,7 +21,7 @@ var (
 FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14)`)
 	// The condition names no column, so PostgreSQL checks it before it calls the routine.
 	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging
-FROM queen.push_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)
+FROM queen.apply_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)
 WHERE NOT ($20 AND queen.needs_long_search($6, $15, $18, $16, $17))`)
 	// createTimerCall has one operation. It follows lockTimers, because its condition uses the statement's snapshot.
 	createTimerCall = statement(applyTimersCall + `
@@ -194,7 +194,7 @@ func (c *TimerCall) args() []any {
 	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed, uids, times}
 }
 
-// dedupArgs returns the arguments that queen.push_delayed adds.
+// dedupArgs returns the arguments that queen.apply_delayed adds.
 func (c *TimerCall) dedupArgs(incarnation Incarnation) []any {
 	n := len(c.Writes)
 	hashes, verified, windows := make([][]byte, n), make([]int64, n), make([]int64, n)

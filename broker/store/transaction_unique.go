@@ -19,7 +19,7 @@ var (
 	idHolders = statement(`WITH owned AS MATERIALIZED (SELECT queen.owned_partitions($1, $3, $4) AS ids),
 h AS MATERIALIZED (SELECT h.* FROM owned, queen.id_holders($1, $2, ids, $5, $6, $7, $8, $9, $10) h)
 SELECT coalesce(ordinal, 0), coalesce(at_offset, 0), coalesce(created_at, now()), cancelled IS TRUE, message_id, lagging
-FROM owned, queen.id_warnings(ids, $7, $8, $10, ARRAY(SELECT ordinal FROM h), ARRAY(SELECT at_offset FROM h)) LEFT JOIN h ON true ORDER BY 1`)
+FROM owned, queen.lagging_group(ids, $8, ARRAY(SELECT ordinal FROM h), ARRAY(SELECT at_offset FROM h)) LEFT JOIN h ON true ORDER BY 1`)
 )
 
 // executeUnique runs a transaction with Rules inside the caller's database transaction. ack runs queen.transact without

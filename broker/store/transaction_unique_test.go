@@ -50,7 +50,7 @@ func TestTheCostOfCheckingIDs(t *testing.T) {
 	}
 
 	// Pushes without the options work without the routines that the options have added.
-	c.exec("DROP FUNCTION queen.active_holders, queen.id_holders, queen.id_warnings, queen.lock_job_ids")
+	c.exec("DROP FUNCTION queen.active_holders, queen.id_holders, queen.lagging_group, queen.lock_job_ids")
 	c.exec(`CREATE OR REPLACE FUNCTION queen.was_cancelled(p_partition bigint, p_offset bigint) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$ BEGIN RAISE 'cursors were read'; END $$`)
 	delayed := scheduleCall(c.p, time.Hour, "later")
@@ -102,7 +102,7 @@ func TestIDsInALongBacklog(t *testing.T) {
 
 	for _, r := range []jobRead{
 		{"cancel", "SELECT queen.has_unfinished_job($1, $2, $3, NULL, 'x', 'x', $4)", []any{c.jobs.Tenant, c.jobs.Queue, c.jobs.Name, hashOf("x")}, 1},
-		{"push", "SELECT queen.id_warnings(ARRAY[$1::bigint, $1], '{a,b}', '{finished,finished}', '{1,1}', '{1}', '{500}')", []any{c.jobs.ID}, 1},
+		{"push", "SELECT queen.lagging_group(ARRAY[$1::bigint, $1], '{finished,finished}', '{1}', '{500}')", []any{c.jobs.ID}, 1},
 	} {
 		n := c.buffersOf(r)
 		if t.Logf("%s: %v buffers", r.name, n); n > 200 { // the hashes fill 500

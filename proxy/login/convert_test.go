@@ -32,7 +32,8 @@ func TestPlainTextTOTPSecretsAreReadAndEncrypted(t *testing.T) {
 		return stored, read, err
 	}
 	db := newStore(pool)
-	must(t, db.exec(ctx, `SELECT queengate.begin_totp(queengate.create_operator('a@example.com'), $1, NULL)`, secret))
+	must(t, db.exec(ctx, `SELECT queengate.create_operator('a@example.com')`))
+	must(t, db.exec(ctx, `UPDATE queengate.users SET totp_secret = $1 WHERE email = 'a@example.com'`, secret))
 	plain, err := db.account(ctx, "a@example.com")
 	must(t, err)
 	if read, err := newService(t, pool).totpSecret(plain); plain.TOTPSecret != secret || read != secret {

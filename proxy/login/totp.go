@@ -123,7 +123,7 @@ func (c *call) setupTOTP(in wire.TOTPSetup) (out wire.TOTPSecret, err error) {
 		return out, fmt.Errorf("draw a QR code: %w", err)
 	}
 	out = wire.TOTPSecret{Secret: key.Secret(), URI: key.URL(), QRCode: "data:image/png;base64," + base64.StdEncoding.EncodeToString(qr.Bytes())}
-	return out, c.execAs(a, `SELECT queengate.begin_totp($1, NULL, $2)`, a.ID, c.encryptTOTP(a.ID, key.Secret()))
+	return out, c.execAs(a, `SELECT queengate.prepare_totp($1, $2)`, a.ID, c.encryptTOTP(a.ID, key.Secret()))
 }
 
 func (c *call) enableTOTP(in wire.TOTPCode) (wire.RecoveryCodes, error) {

@@ -21,7 +21,7 @@ type Peer struct {
 }
 
 const (
-	sqlAnnounce = `SELECT * FROM queengate.announce_gateway($1, $2, 78)` // gateways of 0.10.0 need this data format; see gateways_read
+	sqlAnnounce = `SELECT * FROM queengate.announce_gateway($1, $2)`
 	sqlRetire   = `SELECT queengate.retire_gateway($1)`
 )
 

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
@@ -59,8 +58,7 @@ func TestReleasesUpgradeByStopMigrateAndStart(t *testing.T) {
 				t.Fatalf("%s printed %q, want %q", step, got, want)
 			}
 		}
-		// 0.9.0 has the same routines as 0.10.0, and a database does not tell them apart.
-		tooOld := rel.format() < 9
+		tooOld := string(rel) != stack.LastRelease(t)
 
 		if tooOld {
 			wantText("a migration beside its servers", migrate(stack.Binary(t)), migrations.ErrServersRunning)
@@ -74,8 +72,11 @@ func TestReleasesUpgradeByStopMigrateAndStart(t *testing.T) {
 		if tooOld {
 			wantText("its migration", migrate(rel.server()), migrations.ErrTooOld)
 			awaitRefusal(t, broker)
+		} else { // a rollback
+			s.Binary = rel.server()
+			s.Run(t, "migrate")
 		}
-		if tooOld && rel.format() >= 3 { // earlier gateways do not state their format
+		if rel.format() >= 3 && rel.format() < 9 { // earlier gateways do not state their format, and later ones state that of 0.11.0
 			awaitRefusal(t, gateway)
 		}
 
@@ -87,56 +88,6 @@ func TestReleasesUpgradeByStopMigrateAndStart(t *testing.T) {
 			if len(got) != 1 || got[0].TransactionID != want {
 				t.Fatalf("got %+v, want %s", got, want)
 			}
-		}
-	})
-}
-
-// A database that 0.10.0 may still use cannot refuse older brokers. One that starts on it by mistake must lose no accepted message.
-func TestReleasedBrokersDamageNothingOnTodaysSchema(t *testing.T) {
-	forReleases(t, 1, func(t *testing.T, rel release) {
-		db, addr := pgtest.New(t, migrations.Broker), testkit.FreeAddr(t)
-		env := []string{
-			"QUEENGATE_POSTGRES_DSN=" + db.Config().ConnString(), "QUEENGATE_POSTGRES_BROKER_POOL=8", "QUEENGATE_BROKER_TENANCY=false",
-			"QUEENGATE_BROKER_SPOOL_DIR=" + testkit.ScratchDir(t), "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_LOG_LEVEL=debug",
-		}
-		startBroker := func(binary string) *stack.Server {
-			broker := &stack.Server{Binary: binary, Command: "broker", Ops: testkit.FreeAddr(t), Env: env, Args: []string{"--broker", addr}}
-			stack.StartServers(t, broker)
-			return broker
-		}
-		call := func(method, path, body string) reply {
-			return plainRequest(t, method, "http://"+addr+"/api/v1"+path, "", body)
-		}
-		push := func(payload string) reply {
-			return call("POST", "/push", `{"items":[{"queue":"q","payload":"`+payload+`"}]}`)
-		}
-		today := startBroker(stack.Binary(t))
-		push("stored").shows(t, 201, `"queued"`)
-		call("POST", "/system/maintenance", `{"enabled":true}`).shows(t, 200)
-		push("spooled").shows(t, 201, `"buffered"`)
-		today.Stop(t)
-		_, err := db.Exec(t.Context(), "DELETE FROM queen.system_state WHERE key = $1", store.StateMaintenance)
-		noError(t, err)
-
-		old := startBroker(rel.server())
-		refusals := 1
-		if rel.format() == 1 { // it gives up on a message after five attempts
-			refusals = 6
-		}
-		testkit.Eventually(t, testkit.Patience, "the release to store its spool, or to say that it is too old", func() bool {
-			segments, err := db.Exec(t.Context(), "SELECT FROM queen.log_segments")
-			noError(t, err)
-			return segments.RowsAffected() == 2 || strings.Count(old.Output(), migrations.ErrTooOld.Error()) >= refusals
-		})
-		accepted := []string{"stored", "spooled"}
-		if r := push("late"); r.status == 201 && !strings.Contains(string(r.body), `"error"`) {
-			accepted = append(accepted, "late")
-		}
-		old.Stop(t)
-
-		startBroker(stack.Binary(t))
-		for _, payload := range accepted {
-			call("GET", "/pop/queue/q?wait=true&timeout=50000&batch=1&autoAck=true", "").shows(t, 200, payload)
 		}
 	})
 }

@@ -120,7 +120,6 @@ func TestACopyCannotHarmItsOriginal(t *testing.T) {
 	restored.Exec(`SET session_replication_role = replica; UPDATE queengate.clusters SET status = 'active'; TRUNCATE queengate.wipes`)
 	gateway.Kill()
 	s.Brokers[0].Stop(t)
-	s.Brokers[0].Binary = "" // the last release would give the copy the cell
 	stack.StartServers(t, s.Brokers[0])
 	time.Sleep(50 * time.Second) // longer than a recovery waits
 	wantRefused()

@@ -175,7 +175,8 @@ func (g *guarded) newBearer(name string) *bearerOf {
 	b.keyID = g.id("SELECT queengate.issue_api_key($1, 'k', $2, $3, '{consume}')", b.cluster, hash[:], publicID)
 	b.user = g.id("SELECT queengate.create_user($1, $2)", b.tenant, b.email)
 	g.exec("SELECT queengate.grant_cluster_role($1, $2, 'consumer')", b.cluster, b.email)
-	g.exec("SELECT queengate.set_issuer($1, 'ci', $2, 'queengate', $3)", b.tenant, g.provider.URL, `[{"claim": "job", "value": "orders", "roles": ["consumer"]}]`)
+	g.exec(`SELECT queengate.put_issuer($1, 'ci', $2, '"queengate"', $3, NULL, '{RS256,ES256,EdDSA}', NULL)`,
+		b.tenant, g.provider.URL, `[{"claim": "job", "value": "orders", "roles": ["consumer"]}]`)
 	return b
 }
 
@@ -278,7 +279,8 @@ func TestARevocationReachesEveryGateway(t *testing.T) {
 					g.exec("SELECT queengate.revoke_issuer_tokens($1, 'ci', $2)", b.tenant, "repo:"+b.name)
 				}, 401},
 				"job-rules": {g.job, func(b *bearerOf) {
-					g.exec("SELECT queengate.set_issuer($1, 'ci', $2, 'queengate', '[]')", b.tenant, g.provider.URL)
+					g.exec(`SELECT queengate.put_issuer($1, 'ci', $2, '"queengate"', '[]', NULL, '{RS256,ES256,EdDSA}', NULL)`,
+						b.tenant, g.provider.URL)
 				}, 403},
 				"issuer": {g.job, func(b *bearerOf) {
 					g.exec("SELECT queengate.set_issuer_active($1, 'ci', false)", b.tenant)

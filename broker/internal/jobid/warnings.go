@@ -12,7 +12,7 @@ const (
 	WarnJobLeft   = "the cancel leaves another unfinished job with this transactionId; find it with a search, and cancel it by its offset or timerKey"
 )
 
-// WarnLagging returns the warning about a group that the routine queen.id_warnings has found, or nothing if group is nil.
+// WarnLagging returns the warning about a group that the routine queen.lagging_group has found, or nothing if group is nil.
 func WarnLagging(group *string) []string {
 	if group == nil {
 		return nil

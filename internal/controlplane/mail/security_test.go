@@ -36,7 +36,7 @@ func (s *mailServer) wantBody(m smtptest.Message, parts ...string) {
 
 func TestChangesToALoginAreMailedToItsUser(t *testing.T) {
 	s := newSecurityServer(t)
-	s.change("vic", "vic", "begin_totp(u.id, NULL, 'secret')")
+	s.change("vic", "vic", "prepare_totp(u.id, 'secret')")
 	for _, step := range [][2]string{
 		{"set_password(u.id, repeat('n', 20), NULL)", "A new password was set for your login"},
 		{"enable_totp(u.id, NULL)", "Two-factor authentication was turned on for your login"},
@@ -124,7 +124,7 @@ func TestAdminsAreMailedWhenAClusterChangesTheirRights(t *testing.T) {
 
 func TestRequiringASecondFactorIsMailedToAllMembers(t *testing.T) {
 	s := newSecurityServer(t)
-	s.change("sam", "sam", `begin_totp(u.id, NULL, 'secret'), queengate.enable_totp(u.id, NULL),
+	s.change("sam", "sam", `prepare_totp(u.id, 'secret'), queengate.enable_totp(u.id, NULL),
 		queengate.set_recovery_codes(u.id, ARRAY[sha256('a')])`)
 	s.wantMail("sam: Security notice: Two-factor authentication was turned on for your login (and 1 more)")
 	s.change("sam", "sam", "set_totp_requirement(u.tenant_id, true)")

@@ -10,11 +10,11 @@ BEGIN
     RETURN (SELECT q.uid FROM queen.queue_row(p_queue) q);
 END $$;
 
--- owns_queue reports whether a queue is the tenant's. A NULL tenant, which only brokers of 0.10.0 can pass, owns every queue.
+-- owns_queue reports whether a queue is the tenant's.
 CREATE OR REPLACE FUNCTION queen.owns_queue(p_tenant uuid, p_queue bigint) RETURNS boolean
 LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
 BEGIN
-    RETURN p_tenant IS NULL OR EXISTS (SELECT FROM queen.queue_row(p_queue) q WHERE q.tenant_id = p_tenant);
+    RETURN EXISTS (SELECT FROM queen.queue_row(p_queue) q WHERE q.tenant_id = p_tenant);
 END $$;
 
 -- owns_partition does the same for a partition.

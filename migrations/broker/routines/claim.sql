@@ -39,11 +39,6 @@
 -- plan of an empty table could read a grown one whole are closed.
 DROP FUNCTION IF EXISTS queen.claim_bundle(text[], uuid[], bigint[], bigint[], bigint[], boolean[], boolean[], integer[], bigint[],
     bigint[], bigint[], bigint[], boolean); -- without p_window_full
-DO $$ BEGIN -- development builds of 0.7.0 returned fewer columns
-    EXECUTE (SELECT coalesce('DROP FUNCTION ' || string_agg(oid::regprocedure::text, ', '), '') FROM pg_proc
-              WHERE pronamespace = 'queen'::regnamespace AND proname IN ('claim_bundle', 'claim_spans')
-                AND 'p_queue_uid' = ANY (proargnames) AND 'failures' <> ALL (proargnames));
-END $$;
 CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],

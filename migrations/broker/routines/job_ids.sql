@@ -175,12 +175,12 @@ BEGIN
       WHERE j.until <> '' GROUP BY j.id;
 END $$;
 
--- id_warnings returns in `lagging` a consumer group that holds the id of a duplicate with 'finished', although another group has finished
--- that job, or NULL. It takes the arguments of log_holders, and the ordinals and offsets of the duplicates. Only the 100 oldest holders
--- in a partition are checked. `overdue` is always NULL; only brokers of 0.10.0 read it.
+-- lagging_group returns a consumer group that holds the id of a duplicate with 'finished', although another group has finished that job,
+-- or NULL. p_partitions and p_until are as in log_holders, and the others are the ordinals and offsets of the duplicates. Only the 100
+-- oldest holders in a partition are checked.
 -- No lock. It is volatile so that it sees what the caller's statement has waited for.
-CREATE OR REPLACE FUNCTION queen.id_warnings(p_partitions bigint[], p_hashes bytea[], p_until text[], p_windows bigint[],
-    p_ordinals bigint[], p_offsets bigint[], OUT lagging text, OUT overdue text)
+CREATE OR REPLACE FUNCTION queen.lagging_group(
+    p_partitions bigint[], p_until text[], p_ordinals bigint[], p_offsets bigint[], OUT lagging text)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
     w record;

@@ -103,27 +103,6 @@ BEGIN
            SELECT q.tenant_id FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE p.id = s.partition_id);
 END $$;
 
--- extend_span renews a live lease of the tenant and returns its expiry, or NULL. p_seconds 0 means the larger of 60 and the
--- queue's lease time. Only brokers of 0.10.0 have a statement that calls it. Locks: the cursor.
-CREATE OR REPLACE FUNCTION queen.extend_span(p_tenant uuid, p_lease uuid, p_seconds integer) RETURNS timestamptz
-LANGUAGE plpgsql SET enable_seqscan = off AS $$
-DECLARE
-    s queen.log_spans;
-BEGIN
-    SELECT * INTO s FROM queen.live_spans(p_tenant, ARRAY[p_lease]);
-    IF NOT FOUND OR (queen.lock_span_cursor(s.partition_id, s.consumer_group, true)).partition_id IS NULL THEN
-        RETURN NULL;
-    END IF;
-    UPDATE queen.log_spans x
-       SET due = greatest(x.due, clock_timestamp() + make_interval(secs => CASE WHEN p_seconds > 0 THEN p_seconds ELSE (
-               SELECT greatest(60, q.lease_time) FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
-                WHERE p.id = s.partition_id) END))
-     WHERE x.partition_id = s.partition_id AND x.consumer_group = s.consumer_group AND x.last_offset = s.last_offset
-       AND (x.lease = p_lease AND x.due > clock_timestamp()) IS TRUE
-    RETURNING x.due INTO s.due;
-    RETURN s.due;
-END $$;
-
 -- shorten_lease ends a lease after p_through, before its client has seen it, on a queue of either kind. The messages after
 -- that do not count as delivered. Locks: the cursor.
 CREATE OR REPLACE FUNCTION queen.shorten_lease(p_partition bigint, p_group text, p_lease uuid, p_through bigint) RETURNS void

@@ -39,10 +39,6 @@ BEGIN
         RAISE EXCEPTION 'algorithms must be some of RS256, ES256, EdDSA, not %', p_algorithms
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    IF p_jwks_url = v_inline THEN
-        RAISE EXCEPTION 'this issuer has inline keys, which a gateway of 0.10.0 does not show; read it from an upgraded gateway'
-            USING ERRCODE = 'invalid_parameter_value', COLUMN = 'jwks_url';
-    END IF;
     IF jsonb_typeof(p_audience) = 'array' THEN
         v_audiences := ARRAY(SELECT jsonb_array_elements_text(p_audience));
         v_audience := v_audiences[1];
@@ -68,24 +64,6 @@ BEGIN
     PERFORM queengate.audit(p_tenant, NULL, 'issuer_set', v_new.id::text, jsonb_build_object(
         'from', CASE WHEN v_old.id IS NOT NULL THEN queengate.issuer_facts(v_old) END, 'to', queengate.issuer_facts(v_new)));
     RETURN v_new.id;
-END
-$$;
-
--- set_issuer is put_issuer for gateways of 0.10.0. It refuses to replace settings that they do not show.
-CREATE OR REPLACE FUNCTION queengate.set_issuer(
-    p_tenant uuid, p_name text, p_issuer text, p_audience text, p_rules jsonb,
-    p_jwks_url text DEFAULT NULL, p_algorithms text[] DEFAULT '{RS256,ES256,EdDSA}') RETURNS uuid
-LANGUAGE plpgsql
-SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-    PERFORM queengate.lock_changes();
-    IF EXISTS (SELECT FROM queengate.issuers WHERE tenant_id = p_tenant AND name = p_name
-            AND (cardinality(audiences) > 1 OR jwks IS NOT NULL OR rules @> '[{"extended": {}}]')) THEN
-        RAISE EXCEPTION 'the issuer has settings that this gateway does not know; change it through an upgraded gateway'
-            USING ERRCODE = 'object_not_in_prerequisite_state';
-    END IF;
-    RETURN queengate.put_issuer(p_tenant, p_name, p_issuer, to_jsonb(p_audience), p_rules, p_jwks_url, p_algorithms, NULL);
 END
 $$;
 

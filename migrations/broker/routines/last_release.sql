@@ -1,0 +1,26 @@
+-- Routines that only brokers of 0.11.0 call. They keep their result types, because changing one takes a DROP, which fails the calls
+-- in progress. `overdue` is always NULL.
+
+CREATE OR REPLACE FUNCTION queen.mark_broker_features(p_broker uuid) RETURNS void
+LANGUAGE sql AS $$ SELECT $$;
+
+CREATE OR REPLACE FUNCTION queen.id_warnings(p_partitions bigint[], p_hashes bytea[], p_until text[], p_windows bigint[],
+    p_ordinals bigint[], p_offsets bigint[], OUT lagging text, OUT overdue text)
+LANGUAGE plpgsql AS $$
+BEGIN
+    lagging := queen.lagging_group(p_partitions, p_until, p_ordinals, p_offsets);
+END $$;
+
+CREATE OR REPLACE FUNCTION queen.push_delayed(
+    p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[], p_times timestamptz[],
+    p_hashes bytea[], p_verified bigint[], p_windows bigint[], p_until text[], p_replace integer[],
+    OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[],
+    OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[], OUT of_cancelled boolean,
+    OUT lagging text, OUT overdue text)
+LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT * INTO refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging
+      FROM queen.apply_delayed(p_tenant, p_max, p_producer, p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads,
+           p_raw_bytes, p_sealed, p_times, p_hashes, p_verified, p_windows, p_until, p_replace);
+END $$;
