@@ -9,7 +9,7 @@ import (
 // keySet lists the keys of one kind of JSON object and says what happens to all others.
 //
 // A variant is a key that differs from a known one only in letter case or underscores. It is read as that key unless the
-// exact key is present too. Bodies that use the exact keys never consult their keySet.
+// exact key is present too.
 type keySet struct {
 	names   []string // at most 64
 	lenient bool     // the strings of unknown members need not be valid Unicode
@@ -17,6 +17,27 @@ type keySet struct {
 	exact   bool     // a closed set refuses variants too
 	quiet   []string // unknown keys that get no warning
 	guard   *guard   // finds the unknown keys that are refused; may be nil
+
+	repeatable []string // the names that an object may have twice
+}
+
+// seen is a set of keys, by their index in a keySet.
+type seen uint64
+
+// add records a key that keys knows, and refuses its second occurrence. keys may be nil.
+func (s *seen) add(keys *keySet, key []byte) error {
+	if keys == nil {
+		return nil
+	}
+	i := indexOf(keys.names, key)
+	if i < 0 {
+		return nil
+	}
+	if *s&(1<<i) != 0 && indexOf(keys.repeatable, key) < 0 {
+		return bad("duplicate key %q", key)
+	}
+	*s |= 1 << i
+	return nil
 }
 
 func keysOf(names ...string) *keySet { return &keySet{names: names} }
