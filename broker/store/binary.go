@@ -140,8 +140,7 @@ func (s *Store) run(ctx context.Context, h *hot, c *call, each func(row [][]byte
 		return err
 	}
 	defer conn.Release()
-	_, err = s.runLimited(ctx, conn.Conn(), execution{h, c, each})
-	return err
+	return s.runLimited(ctx, conn.Conn(), execution{h, c, each})
 }
 
 // runOn is run on a session that the caller holds, under the session's lock timeout.
