@@ -21,7 +21,6 @@ const rabbitMQServer = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 type peerServers struct {
 	dir      string
 	addrs    map[string]string // by system
-	postgres string            // the DSN that River uses
 	children []*child
 }
 
@@ -30,14 +29,13 @@ type peerLoad struct {
 	System, Addr                           string
 	Producers, Batch, Consumers, PerSecond int
 	Queues                                 int // 0: four
-	Prefetch                               int // of RabbitMQ; 0: 100
 	Messages                               int // at which producers stop; 0: at the end of Time
 	Drain                                  bool
 	WarmUp, Time                           time.Duration
 	Payloads                               [][]byte
 }
 
-// run measures a load on the system "rabbitmq", "nats" or "river".
+// run measures a load on the system "rabbitmq" or "nats".
 func (p *peerServers) run(system string, l peerLoad) func(context.Context, time.Duration) (sample, error) {
 	return func(ctx context.Context, d time.Duration) (sample, error) {
 		if err := p.start(ctx, system); err != nil {
@@ -83,10 +81,6 @@ func (p *peerServers) start(ctx context.Context, system string) error {
 		if err := p.build(ctx); err != nil {
 			return fmt.Errorf("build peerload: %w", err)
 		}
-	}
-	if system == "river" { // a library
-		p.addrs[system] = p.postgres
-		return nil
 	}
 	addr, err := freeAddress()
 	if err != nil {

@@ -1,4 +1,4 @@
-// Command peerload runs one load against RabbitMQ, NATS JetStream or River for the benchmark. It reads the load as
+// Command peerload runs one load against RabbitMQ or NATS JetStream for the benchmark. It reads the load as
 // JSON from standard input and prints the result. It is a separate module so that the product does not depend on their clients.
 package main
 
@@ -29,7 +29,7 @@ const (
 var queues = 4
 
 // prefetch is the number of unacknowledged messages per consumer.
-var prefetch = 100
+const prefetch = 100
 
 // system is a server with empty queues. Each producer and consumer has its own connection, which ends with the process.
 type system interface {
@@ -43,7 +43,7 @@ type system interface {
 type load struct {
 	System, Addr                string
 	Producers, Batch, Consumers int
-	Queues, Prefetch            int  // 0: the default
+	Queues                      int  // 0: the default
 	Messages                    int  // at which producers stop; 0: at the end of Time
 	PerSecond                   int  // 0: as fast as confirmed
 	Drain                       bool // consumers start when the producers have ended
@@ -66,13 +66,11 @@ type result struct {
 func main() {
 	var l load
 	check(json.NewDecoder(os.Stdin).Decode(&l))
-	open := map[string]func(string) (system, error){
-		"rabbitmq": openRabbitMQ, "nats": openNATS, "river": func(dsn string) (system, error) { return openRiver(dsn, l.Consumers) },
-	}[l.System]
+	open := map[string]func(string) (system, error){"rabbitmq": openRabbitMQ, "nats": openNATS}[l.System]
 	if open == nil {
 		log.Fatalf("unknown system %q", l.System)
 	}
-	queues, prefetch = cmp.Or(l.Queues, queues), cmp.Or(l.Prefetch, prefetch)
+	queues = cmp.Or(l.Queues, queues)
 	s, err := open(l.Addr)
 	check(err)
 	r := l.run(s)
