@@ -5,7 +5,6 @@ import (
 	"strconv"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -98,28 +97,31 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 	if err != nil {
 		return err
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = row.append(dst)
-		dst = append(dst, `,"errorMessage":`...)
-		if l == nil {
-			dst = append(dst, "null"...)
-		} else {
-			dst = wire.AppendString(dst, x.ErrorText(l.Error))
-		}
-		dst = append(append(dst, `,"consumerGroups":`...), groups...)
-		var mode browseMode
-		mode.learn([]*store.BrowseLane{lane})
-		dst = append(dst, `,"mode":`...)
-		dst = mode.append(dst)
-		o := &lane.Queue.Options
-		dst = httpapi.AppendInt(dst, `,"queueConfig":{"leaseTime":`, int64(o.LeaseTime))
-		dst = httpapi.AppendInt(dst, `,"retryLimit":`, int64(o.RetryLimit))
-		dst = httpapi.AppendInt(dst, `,"retryDelay":`, int64(o.RetryDelay))
-		dst = httpapi.AppendInt(dst, `,"ttl":`, int64(o.TTL))
-		dst = httpapi.AppendInt(dst, `,"priority":`, int64(o.Priority))
-		return append(dst, `}}`...)
-	})
-	return nil
+	o := &lane.Queue.Options
+	var mode browseMode
+	mode.learn([]*store.BrowseLane{lane})
+	config := queueConfig{o.LeaseTime, o.RetryLimit, o.RetryDelay, o.TTL, o.Priority}
+	resp := messageDetail{messageJSON: row.asMessage(), Groups: groups, Mode: mode.summary(), QueueConfig: config}
+	if l != nil {
+		resp.Error = new(x.ErrorText(l.Error))
+	}
+	return x.JSONVerbatim(resp)
+}
+
+type messageDetail struct {
+	messageJSON
+	Error       *string     `json:"errorMessage"`
+	Groups      []groupJob  `json:"consumerGroups"`
+	Mode        modeJSON    `json:"mode"`
+	QueueConfig queueConfig `json:"queueConfig"`
+}
+
+type queueConfig struct {
+	LeaseTime  int `json:"leaseTime"`
+	RetryLimit int `json:"retryLimit"`
+	RetryDelay int `json:"retryDelay"`
+	TTL        int `json:"ttl"`
+	Priority   int `json:"priority"`
 }
 
 // deadRow presents a dead letter as a message, without reading its segment, which may be gone.
@@ -183,6 +185,5 @@ func (api *API) listDeadMessages(x *httpapi.Exchange, f *store.BrowseFilter, cur
 		row.state = statusOf(row.lane, ranges[i])
 		row.state.status = statusDead // even if it has just been replayed
 	}
-	list.reply(x, preview)
-	return nil
+	return list.reply(x, preview)
 }

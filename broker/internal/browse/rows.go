@@ -2,7 +2,6 @@ package browse
 
 import (
 	"encoding/hex"
-	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -22,40 +21,27 @@ type messageList struct {
 	next    string // cursor; "" on the last page
 }
 
-func (l *messageList) reply(x *httpapi.Exchange, preview int) {
-	x.ReplySized(2*prepareRows(x, l.rows, preview), func(dst []byte) []byte {
-		dst = appendRows(append(dst, `{"messages":`...), l.rows, (*messageRow).append)
-		dst = l.mode.append(append(dst, `,"mode":`...))
-		dst = httpapi.AppendInt(dst, `,"total":`, int64(len(l.rows)))
-		dst = strconv.AppendBool(append(dst, `,"partial":`...), l.partial)
-		return append(httpapi.AppendOptional(append(dst, `,"nextCursor":`...), l.next), '}')
-	})
+func (l *messageList) reply(x *httpapi.Exchange, preview int) error {
+	return x.JSONVerbatim(struct {
+		Messages   []messageJSON    `json:"messages"`
+		Mode       modeJSON         `json:"mode"`
+		Total      int              `json:"total"`
+		Partial    bool             `json:"partial"`
+		NextCursor httpapi.Optional `json:"nextCursor"`
+	}{showRows(x, l.rows, preview, (*messageRow).asMessage), l.mode.summary(), len(l.rows), l.partial, httpapi.Optional(l.next)})
 }
 
-// prepareRows replaces the payloads by previews, unless preview is 0, and withholds the error texts that the caller may not see.
-// It estimates the JSON of the rows.
-func prepareRows(x *httpapi.Exchange, rows []messageRow, preview int) (size int) {
+// showRows converts the rows for a response. It replaces the payloads by previews, unless preview is 0, and withholds the
+// error texts that the caller may not see.
+func showRows[T any](x *httpapi.Exchange, rows []messageRow, preview int, convert func(*messageRow) T) []T {
+	shown := make([]T, len(rows))
 	for i := range rows {
 		r := &rows[i]
 		r.view.Shorten(preview)
 		r.job.LastError = x.OptionalErrorText(r.job.LastError)
-		if size += len(r.view.Payload) + httpapi.EnvelopeBytes; r.job.LastError != nil {
-			size += len(*r.job.LastError)
-		}
+		shown[i] = convert(r)
 	}
-	return size
-}
-
-// appendRows appends a JSON array. appendRow leaves out the closing brace.
-func appendRows(dst []byte, rows []messageRow, appendRow func(*messageRow, []byte) []byte) []byte {
-	dst = append(dst, '[')
-	for i := range rows {
-		if i > 0 {
-			dst = append(dst, ',')
-		}
-		dst = append(appendRow(&rows[i], dst), '}')
-	}
-	return append(dst, ']')
+	return shown
 }
 
 // messageRow is a message as browsing shows it.
@@ -72,54 +58,64 @@ type messageRow struct {
 	retries       int
 }
 
-// append appends the row without its closing brace.
-func (m *messageRow) append(dst []byte) []byte {
+// knownState returns the state of the row's job, or nil if it is not known.
+func (m *messageRow) knownState() *wire.JobState {
+	if m.job.State == "" {
+		return nil
+	}
+	return &m.job
+}
+
+type messageJSON struct {
+	ID            uuid.UUID        `json:"id"`
+	TransactionID httpapi.Optional `json:"transactionId"`
+	Hash          string           `json:"txnHash"`
+	PartitionID   uuid.UUID        `json:"partitionId"`
+	QueuePath     string           `json:"queuePath"`
+	Queue         string           `json:"queue"`
+	Partition     string           `json:"partition"`
+	Namespace     string           `json:"namespace"`
+	Task          string           `json:"task"`
+	Status        string           `json:"status"`
+	*wire.JobState
+	QueueStatus      httpapi.Optional `json:"queueStatus"`
+	BusStatus        busStatus        `json:"busStatus"`
+	TraceID          httpapi.Optional `json:"traceId"`
+	ProducerSub      httpapi.Optional `json:"producerSub"`
+	PayloadAvailable bool             `json:"payloadAvailable"`
+	Segment          segmentPosition  `json:"segment"`
+	Offset           int64            `json:"offset"`
+	CreatedAt        httpapi.Millis   `json:"createdAt"`
+	LeasedUntil      httpapi.Millis   `json:"leaseExpiresAt"`
+	Data             httpapi.Raw      `json:"data"`
+	Payload          httpapi.Raw      `json:"payload"` // the same, followed by the headers
+	payload.Presence
+	RetryCount    int `json:"retryCount"`
+	QueuePriority int `json:"queuePriority"`
+}
+
+type busStatus struct {
+	ConsumedBy  int `json:"consumedBy"`
+	TotalGroups int `json:"totalGroups"`
+}
+
+type segmentPosition struct {
+	Base  int64 `json:"seq"`
+	Index int64 `json:"frameIdx"`
+}
+
+func (m *messageRow) asMessage() messageJSON {
 	l, q := m.lane, &m.lane.Queue
 	hash := segment.HashID(m.transactionID)
-	dst = append(dst, `{"id":`...)
-	dst = wire.AppendUUID(dst, m.id)
-	dst = append(dst, `,"transactionId":`...)
-	dst = httpapi.AppendOptional(dst, m.transactionID)
-	dst = append(dst, `,"txnHash":"`...)
-	dst = hex.AppendEncode(dst, hash[:])
-	dst = append(dst, `","partitionId":`...)
-	dst = wire.AppendUUID(dst, l.UID)
-	dst = append(dst, `,"queuePath":`...)
-	dst = wire.AppendString(dst, q.Name+"/"+l.Name)
-	dst = append(dst, `,"queue":`...)
-	dst = wire.AppendString(dst, q.Name)
-	dst = append(dst, `,"partition":`...)
-	dst = wire.AppendString(dst, l.Name)
-	dst = append(dst, `,"namespace":`...)
-	dst = wire.AppendString(dst, q.Options.Namespace)
-	dst = append(dst, `,"task":`...)
-	dst = wire.AppendString(dst, q.Options.Task)
-	dst = append(dst, `,"status":`...)
-	dst = wire.AppendString(dst, m.state.status)
-	dst = appendState(dst, &m.job)
-	dst = append(dst, `,"queueStatus":`...)
-	dst = httpapi.AppendOptional(dst, m.state.queueStatus)
-	dst = httpapi.AppendInt(dst, `,"busStatus":{"consumedBy":`, int64(m.state.consumedBy))
-	dst = httpapi.AppendInt(dst, `,"totalGroups":`, int64(m.state.groups))
-	dst = append(dst, `},"traceId":`...)
-	dst = httpapi.AppendOptional(dst, m.frame.TraceID)
-	dst = append(dst, `,"producerSub":`...)
-	dst = httpapi.AppendOptional(dst, m.frame.ProducerSub)
-	dst = append(dst, `,"payloadAvailable":`...)
-	dst = strconv.AppendBool(dst, m.view.Available())
-	dst = httpapi.AppendInt(dst, `,"segment":{"seq":`, m.base)
-	dst = httpapi.AppendInt(dst, `,"frameIdx":`, m.offset-m.base)
-	dst = httpapi.AppendInt(dst, `},"offset":`, m.offset)
-	dst = append(dst, `,"createdAt":`...)
-	dst = httpapi.AppendTime(dst, m.created)
-	dst = append(dst, `,"leaseExpiresAt":`...)
-	dst = httpapi.AppendTime(dst, m.state.leasedUntil)
-	dst = append(dst, `,"data":`...)
-	bare, _ := wire.SplitContent(m.view.Payload) // the second copy brings the headers
-	dst = httpapi.AppendJSON(dst, bare)
-	dst = append(dst, `,"payload":`...)
-	dst = httpapi.AppendJSON(dst, m.view.Payload)
-	dst = m.view.Append(dst)
-	dst = httpapi.AppendInt(dst, `,"retryCount":`, int64(m.retries))
-	return httpapi.AppendInt(dst, `,"queuePriority":`, int64(q.Options.Priority))
+	bare, _ := wire.SplitContent(m.view.Payload)
+	return messageJSON{
+		ID: m.id, TransactionID: httpapi.Optional(m.transactionID), Hash: hex.EncodeToString(hash[:]), PartitionID: l.UID,
+		QueuePath: q.Name + "/" + l.Name, Queue: q.Name, Partition: l.Name, Namespace: q.Options.Namespace, Task: q.Options.Task,
+		Status: m.state.status, JobState: m.knownState(), QueueStatus: httpapi.Optional(m.state.queueStatus),
+		BusStatus: busStatus{m.state.consumedBy, m.state.groups},
+		TraceID:   httpapi.Optional(m.frame.TraceID), ProducerSub: httpapi.Optional(m.frame.ProducerSub),
+		PayloadAvailable: m.view.Available(), Segment: segmentPosition{m.base, m.offset - m.base}, Offset: m.offset,
+		CreatedAt: httpapi.Millis(m.created), LeasedUntil: httpapi.Millis(m.state.leasedUntil),
+		Data: bare, Payload: m.view.Payload, Presence: m.view.Presence(), RetryCount: m.retries, QueuePriority: q.Options.Priority,
+	}
 }

@@ -2,10 +2,8 @@ package browse
 
 import (
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/joblist"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
@@ -80,7 +78,13 @@ func (m *browseMode) learn(lanes []*store.BrowseLane) {
 	}
 }
 
-func (m *browseMode) append(dst []byte) []byte {
+type modeJSON struct {
+	HasQueueMode bool   `json:"hasQueueMode"`
+	BusGroups    int    `json:"busGroupsCount"`
+	Type         string `json:"type"`
+}
+
+func (m *browseMode) summary() modeJSON {
 	kind := "none"
 	switch {
 	case m.queue && len(m.groups) > 0:
@@ -90,8 +94,5 @@ func (m *browseMode) append(dst []byte) []byte {
 	case len(m.groups) > 0:
 		kind = "bus"
 	}
-	dst = append(dst, `{"hasQueueMode":`...)
-	dst = strconv.AppendBool(dst, m.queue)
-	dst = httpapi.AppendInt(dst, `,"busGroupsCount":`, int64(len(m.groups)))
-	return append(dst, `,"type":"`+kind+`"}`...)
+	return modeJSON{m.queue, len(m.groups), kind}
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/dedup"
@@ -76,8 +75,7 @@ func (api *API) retryMessage(x *httpapi.Exchange) error {
 // replay moves one dead letter and responds.
 func (api *API) replay(x *httpapi.Exchange, l *store.Letter, to store.Pair) error {
 	if err := api.PushesOpen(x.Begin); err != nil {
-		x.ErrorPrefix = appendLetterRefusal(nil, "maintenance", l.ID, "false")
-		return err
+		return x.FailWith(replayRefusal{Result: "maintenance", ID: l.ID, Removed: new(false)}, err)
 	}
 	switch {
 	case l.Group == wire.TimerGroup:
@@ -221,62 +219,56 @@ func replyReplayed(x *httpapi.Exchange, l *store.Letter, to *store.Partition, st
 		result, stored = "duplicate", "0"
 	}
 	x.Ctx.Response.Header.Set(wire.HeaderStored, stored)
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"success":true,"result":"`+result+`","queue":`...)
-		dst = wire.AppendString(dst, to.Queue)
-		dst = append(dst, `,"partition":`...)
-		dst = wire.AppendString(dst, to.Name)
-		dst = append(dst, `,"consumerGroup":`...)
-		dst = wire.AppendString(dst, l.Group)
-		dst = append(dst, `,"dlqId":`...)
-		dst = wire.AppendUUID(dst, l.ID)
-		dst = append(dst, `,"originalTransactionId":`...)
-		dst = httpapi.AppendOptional(dst, l.TransactionID)
-		dst = append(dst, `,"replayedAs":{"index":0,"message_id":`...)
-		dst = wire.AppendUUID(dst, segment.MessageID(created, offset, to.ID))
-		dst = append(dst, `,"transaction_id":`...)
-		dst = wire.AppendString(dst, store.LetterPrefix+l.ID.String())
-		dst = append(dst, `,"queueName":`...)
-		dst = wire.AppendString(dst, to.Queue)
-		dst = append(dst, `,"status":`...)
-		dst = wire.AppendString(dst, string(status))
-		dst = httpapi.AppendInt(dst, `,"offset":`, offset)
-		return append(dst, `},"dlqRowRemoved":true}`...)
-	})
-	return nil
+	type pushResult struct {
+		Index         int          `json:"index"`
+		MessageID     uuid.UUID    `json:"message_id"`
+		TransactionID string       `json:"transaction_id"`
+		Queue         string       `json:"queueName"`
+		Status        wire.Verdict `json:"status"`
+		Offset        int64        `json:"offset"`
+	}
+	pushed := pushResult{0, segment.MessageID(created, offset, to.ID), store.LetterPrefix + l.ID.String(), to.Queue, status, offset}
+	return x.JSONVerbatim(struct {
+		Success    bool             `json:"success"`
+		Result     string           `json:"result"`
+		Queue      string           `json:"queue"`
+		Partition  string           `json:"partition"`
+		Group      string           `json:"consumerGroup"`
+		ID         uuid.UUID        `json:"dlqId"`
+		Original   httpapi.Optional `json:"originalTransactionId"`
+		ReplayedAs pushResult       `json:"replayedAs"`
+		Removed    bool             `json:"dlqRowRemoved"`
+	}{true, result, to.Queue, to.Name, l.Group, l.ID, httpapi.Optional(l.TransactionID), pushed, true})
 }
 
-// replayFailed adds to err's response whether the dead letter was removed: false, or null if the outcome is unknown.
+// replayRefusal is the members that start a replay's error body.
+type replayRefusal struct {
+	Success bool      `json:"success"`
+	Result  string    `json:"result"`
+	ID      uuid.UUID `json:"dlqId"`
+	Removed *bool     `json:"dlqRowRemoved"` // nil if the outcome is unknown
+	Message string    `json:"message,omitempty"`
+}
+
+// replayFailed adds to err's response whether the dead letter was removed.
 func replayFailed(x *httpapi.Exchange, id uuid.UUID, err error) error {
-	removed := "false"
-	if wire.AsError(err).Outcome == wire.OutcomeUnknown {
-		removed = "null"
+	refusal := replayRefusal{Result: "failed", ID: id}
+	if wire.AsError(err).Outcome != wire.OutcomeUnknown {
+		refusal.Removed = new(false)
 	}
-	x.ErrorPrefix = appendLetterRefusal(nil, "failed", id, removed)
-	return err
+	return x.FailWith(refusal, err)
 }
 
 func letterGone(x *httpapi.Exchange, id uuid.UUID) error {
-	x.ErrorPrefix = appendLetterRefusal(nil, "gone", id, "false")
-	x.ErrorPrefix = append(x.ErrorPrefix, `"message":"The dead letter does not exist, or was replayed or deleted before",`...)
-	return wire.Errorf(wire.NotFound, "Dead letter not found")
-}
-
-// appendLetterRefusal appends the members that start a replay's error body.
-func appendLetterRefusal(dst []byte, result string, id uuid.UUID, removed string) []byte {
-	dst = append(dst, `"success":false,"result":`...)
-	dst = wire.AppendString(dst, result)
-	dst = append(dst, `,"dlqId":`...)
-	dst = wire.AppendUUID(dst, id)
-	dst = append(dst, `,"dlqRowRemoved":`...)
-	dst = append(dst, removed...)
-	return append(dst, ',')
+	const message = "The dead letter does not exist, or was replayed or deleted before"
+	refusal := replayRefusal{Result: "gone", ID: id, Removed: new(false), Message: message}
+	return x.FailWith(refusal, wire.Errorf(wire.NotFound, "Dead letter not found"))
 }
 
 // messageAddress names a message as its consumers know it.
 type messageAddress struct {
-	Partition     uuid.UUID
-	TransactionID string
+	Partition     uuid.UUID `json:"partitionId"`
+	TransactionID string    `json:"transactionId"`
 }
 
 // ParseAddress reads the message address from the path. A malformed partition id gives 404, as another tenant's does.
@@ -290,12 +282,11 @@ func ParseAddress(x *httpapi.Exchange) (messageAddress, error) {
 
 // messageMissing is the 404 of the routes that act on a message.
 func messageMissing(x *httpapi.Exchange, text string) error {
-	x.ErrorPrefix = append(x.ErrorPrefix[:0], `"success":false,"partitionId":`...)
-	x.ErrorPrefix = wire.AppendString(x.ErrorPrefix, x.Params[0])
-	x.ErrorPrefix = append(x.ErrorPrefix, `,"transactionId":`...)
-	x.ErrorPrefix = wire.AppendString(x.ErrorPrefix, x.Params[1])
-	x.ErrorPrefix = append(x.ErrorPrefix, `,"message":`...)
-	x.ErrorPrefix = wire.AppendString(x.ErrorPrefix, text)
-	x.ErrorPrefix = append(x.ErrorPrefix, ',')
-	return wire.Errorf(wire.NotFound, "%s", text)
+	members := struct {
+		Success       bool   `json:"success"`
+		PartitionID   string `json:"partitionId"`
+		TransactionID string `json:"transactionId"`
+		Message       string `json:"message"`
+	}{false, x.Params[0], x.Params[1], text}
+	return x.FailWith(members, wire.Errorf(wire.NotFound, "%s", text))
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
@@ -23,12 +22,13 @@ const (
 
 // signature is a kind of failure: errors that differ only in ids and in numbers other than status codes.
 type signature struct {
-	text        string
-	sample      string
-	sampleID    uuid.UUID
-	count       int64
-	groups      []string
-	first, last time.Time
+	Text     string         `json:"signature"`
+	Count    int64          `json:"count"`
+	Groups   []string       `json:"consumerGroups"`
+	Sample   string         `json:"sampleError"`
+	SampleID uuid.UUID      `json:"sampleId"`
+	First    httpapi.Millis `json:"firstFailedAt"`
+	Last     httpapi.Millis `json:"lastFailedAt"`
 }
 
 // deadLetterSignatures groups the newest dead letters of a queue by kind of failure, the most frequent first.
@@ -51,44 +51,17 @@ func (api *API) deadLetterSignatures(x *httpapi.Exchange) error {
 		raw[i].Error = x.ErrorText(raw[i].Error) // withheld texts form one kind
 	}
 	kinds, letters := kindsOf(raw)
-	total := len(kinds)
-	kinds = kinds[:min(total, limit)]
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"queue":`...)
-		dst = wire.AppendString(dst, queue)
-		dst = httpapi.AppendInt(dst, `,"letters":`, letters)
-		dst = httpapi.AppendInt(dst, `,"total":`, int64(total))
-		dst = append(dst, `,"signatures":[`...)
-		for i, k := range kinds {
-			if i > 0 {
-				dst = append(dst, ',')
-			}
-			dst = append(dst, `{"signature":`...)
-			dst = wire.AppendString(dst, k.text)
-			dst = httpapi.AppendInt(dst, `,"count":`, k.count)
-			dst = append(dst, `,"consumerGroups":[`...)
-			for j, g := range k.groups {
-				if j > 0 {
-					dst = append(dst, ',')
-				}
-				dst = wire.AppendString(dst, g)
-			}
-			dst = append(dst, `],"sampleError":`...)
-			dst = wire.AppendString(dst, k.sample)
-			dst = append(dst, `,"sampleId":`...)
-			dst = wire.AppendUUID(dst, k.sampleID)
-			dst = append(dst, `,"firstFailedAt":`...)
-			dst = httpapi.AppendTime(dst, k.first)
-			dst = append(dst, `,"lastFailedAt":`...)
-			dst = append(httpapi.AppendTime(dst, k.last), '}')
-		}
-		return append(dst, `]}`...)
-	})
-	return nil
+	return x.JSONVerbatim(struct {
+		Queue      string       `json:"queue"`
+		Letters    int64        `json:"letters"`
+		Total      int          `json:"total"`
+		Signatures []*signature `json:"signatures"`
+	}{queue, letters, len(kinds), kinds[:min(len(kinds), limit)]})
 }
 
 // kindsOf merges counted errors that differ in details only, and returns how many dead letters they stand for.
 func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
+	kinds = []*signature{}
 	byText := map[string]*signature{}
 	for i := range raw {
 		r := &raw[i]
@@ -96,26 +69,26 @@ func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
 		text := controls.ReplaceAllString(signatureOf(r.Error), " ")
 		k := byText[text]
 		if k == nil {
-			k = &signature{text: text, sample: r.Error, sampleID: r.Newest, first: r.First, last: r.Last}
+			k = &signature{Text: text, Sample: r.Error, SampleID: r.Newest, First: httpapi.Millis(r.First), Last: httpapi.Millis(r.Last)}
 			byText[text] = k
 			kinds = append(kinds, k)
 		}
-		k.count += r.Count
-		if r.First.Before(k.first) {
-			k.first = r.First
+		k.Count += r.Count
+		if r.First.Before(time.Time(k.First)) {
+			k.First = httpapi.Millis(r.First)
 		}
-		if r.Last.After(k.last) {
-			k.last, k.sample, k.sampleID = r.Last, r.Error, r.Newest
+		if r.Last.After(time.Time(k.Last)) {
+			k.Last, k.Sample, k.SampleID = httpapi.Millis(r.Last), r.Error, r.Newest
 		}
-		if !slices.Contains(k.groups, r.Group) {
-			k.groups = append(k.groups, r.Group)
+		if !slices.Contains(k.Groups, r.Group) {
+			k.Groups = append(k.Groups, r.Group)
 		}
 	}
 	for _, k := range kinds {
-		slices.Sort(k.groups)
+		slices.Sort(k.Groups)
 	}
 	slices.SortStableFunc(kinds, func(a, b *signature) int {
-		return cmp.Or(cmp.Compare(b.count, a.count), b.last.Compare(a.last), strings.Compare(a.text, b.text))
+		return cmp.Or(cmp.Compare(b.Count, a.Count), time.Time(b.Last).Compare(time.Time(a.Last)), strings.Compare(a.Text, b.Text))
 	})
 	return kinds, letters
 }

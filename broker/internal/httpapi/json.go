@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// JSON responds 200 with v. Routes that carry payloads use Reply, which keeps their bytes unchanged.
+// JSON responds 200 with v. Routes that carry payloads use Reply or JSONVerbatim, which keep their bytes unchanged.
 func (x *Exchange) JSON(v any) error { return x.JSONStatus(fasthttp.StatusOK, v) }
 
 // JSONStatus is JSON with another status.

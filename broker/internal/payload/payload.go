@@ -5,7 +5,6 @@ package payload
 import (
 	"bytes"
 	"errors"
-	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -171,20 +170,20 @@ func newView(payload []byte, encrypted bool, err error) View {
 	return s
 }
 
-// Append appends the JSON members that say whether the payload is encrypted and why it is absent.
-func (s *View) Append(dst []byte) []byte {
-	dst = append(dst, `,"isEncrypted":`...)
-	dst = strconv.AppendBool(dst, s.encrypted)
+// Presence is the JSON members that say whether a payload is encrypted and why it is absent.
+type Presence struct {
+	Encrypted bool    `json:"isEncrypted"`
+	Preview   *string `json:"payloadPreview,omitempty"`
+	Bytes     int     `json:"payloadBytes,omitempty"`
+	Withheld  bool    `json:"payloadWithheld,omitempty"`
+	Error     string  `json:"payloadError,omitempty"`
+}
+
+// Presence returns the members that follow the payload in a response.
+func (s *View) Presence() Presence {
+	p := Presence{Encrypted: s.encrypted, Bytes: s.size, Withheld: s.withheld, Error: s.errorText}
 	if s.size > 0 {
-		dst = wire.AppendString(append(dst, `,"payloadPreview":`...), string(s.preview))
-		dst = strconv.AppendInt(append(dst, `,"payloadBytes":`...), int64(s.size), 10)
+		p.Preview = new(string(s.preview))
 	}
-	if s.withheld {
-		dst = append(dst, `,"payloadWithheld":true`...)
-	}
-	if s.errorText != "" {
-		dst = append(dst, `,"payloadError":`...)
-		dst = wire.AppendString(dst, s.errorText)
-	}
-	return dst
+	return p
 }
