@@ -92,7 +92,7 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 			if err != nil || batch == nil || len(batch.Records) != 2 || batch.Records[0].Unsure {
 				t.Fatalf("the spool has %+v, %v", batch, err)
 			}
-			batch.Return(false)
+			batch.SettleSome(nil, false)
 
 			if _, err := pool.Exec(t.Context(), "DROP FUNCTION refuse CASCADE"); err != nil {
 				t.Fatal(err)

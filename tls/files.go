@@ -42,9 +42,6 @@ func OpenFiles(log *slog.Logger, cert, key string, now func() time.Time) (*Files
 	return f, nil
 }
 
-// Config returns a server configuration with the certificate of the files.
-func (f *Files) Config() *tls.Config { return config(f.certificate) }
-
 func (f *Files) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) { return f.current(), nil }
 
 func (f *Files) current() *tls.Certificate {

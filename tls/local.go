@@ -68,9 +68,6 @@ func OpenLocal(log *slog.Logger, dir string, now func() time.Time) (*Local, erro
 // CAFile returns the file with the authority's certificate, for clients to trust.
 func (l *Local) CAFile() string { return filepath.Join(l.dir, "ca.pem") }
 
-// Config returns a server configuration with the authority's certificate.
-func (l *Local) Config() *tls.Config { return config(l.certificateByName) }
-
 // certificateByName signs a certificate for any <cluster>.localhost, so a handshake does not reveal which clusters exist.
 func (l *Local) certificateByName(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	leaf, err := l.certificate(hello)

@@ -254,3 +254,9 @@ func TestAPairThatDoesNotLoadIsRefusedAtTheStart(t *testing.T) {
 		t.Errorf("got %v, want the file named", err)
 	}
 }
+
+// Config returns a server configuration with the certificate of the files.
+func (f *Files) Config() *tls.Config { return config(f.certificate) }
+
+// Config returns a server configuration with the authority's certificate.
+func (l *Local) Config() *tls.Config { return config(l.certificateByName) }

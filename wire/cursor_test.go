@@ -54,11 +54,11 @@ func TestScanSubscription(t *testing.T) {
 		`{"subscriptionTimestamp":null}`: "subscriptionTimestamp is required", `{"subscriptionTimestamp":""}`: "subscriptionTimestamp is required",
 		`{"subscriptionTimestamp":"soon"}`: "must be a time", `{"subscriptionTimestamp":5}`: "must be a string",
 	} {
-		if _, err := ScanSubscription([]byte(body)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := noWarnings.ScanSubscription([]byte(body)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", body, err, want)
 		}
 	}
-	if at, err := ScanSubscription([]byte(`{"subscriptionTimestamp":"2026-09-01T12:00:00Z","x":{}}`)); err != nil || at.Hour() != 12 {
+	if at, err := noWarnings.ScanSubscription([]byte(`{"subscriptionTimestamp":"2026-09-01T12:00:00Z","x":{}}`)); err != nil || at.Hour() != 12 {
 		t.Error(at, err)
 	}
 }

@@ -229,8 +229,8 @@ func FuzzDeadLetterBodies(f *testing.F) {
 		f.Add([]byte(body))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		agree(t, body, ScanReplay, oracleReplay)
+		agree(t, body, noWarnings.ScanReplay, oracleReplay)
 		agree(t, body, ScanRedrive, oracleRedrive)
-		agree(t, body, ScanDeadLetter, oracleDeadLetter)
+		agree(t, body, noWarnings.ScanDeadLetter, oracleDeadLetter)
 	})
 }

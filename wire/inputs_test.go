@@ -21,7 +21,7 @@ var (
 	readPush        = printed(func(b []byte) ([]PushItem, error) { return pushItems(string(b)) })
 	readAck         = printed(func(b []byte) (AckRequest, error) { return ScanAck(b, false) })
 	readAcks        = printed(func(b []byte) (AckRequest, error) { return ScanAck(b, true) })
-	readExtend      = printed(func(b []byte) (int, error) { n, _, err := ScanExtend(b); return n, err })
+	readExtend      = printed(func(b []byte) (int, error) { n, _, err := noWarnings.ScanSharedExtend(b); return n, err })
 	readTransaction = printed(ScanTransaction)
 	readPop         = printed(ParsePopQuery)
 )
@@ -48,13 +48,13 @@ func TestEveryKeyIsReadInOtherSpellings(t *testing.T) {
 		`{"entries":[{` + item + `,"offset":1,"maxBytes":2}],"maxWaitMs":3,"minBytes":4}`: printed(ScanFetch),
 		`{"entries":[{"queue":"q","since":1,"after":"a","limit":2}]}`:                     printed(ScanChanged),
 
-		`{"transactionId":"t","partitionId":"p","data":1,"consumerGroup":"g","eventType":"e","traceNames":"n"}`: printed(ScanTrace),
+		`{"transactionId":"t","partitionId":"p","data":1,"consumerGroup":"g","eventType":"e","traceNames":"n"}`: printed(noWarnings.ScanTrace),
 
-		`{"timestamp":"2020-01-01"}`:             printed(ScanSeek),
-		`{"subscriptionTimestamp":"2020-01-01"}`: printed(ScanSubscription),
-		`{"queue":"q","partition":"p"}`:          printed(ScanReplay),
-		`{"consumerGroup":"g","error":"\ud83d"}`: printed(ScanDeadLetter),
-		`{"enabled":true}`:                       printed(ScanSwitch),
+		`{"timestamp":"2020-01-01"}`:             printed(noWarnings.ScanSeek),
+		`{"subscriptionTimestamp":"2020-01-01"}`: printed(noWarnings.ScanSubscription),
+		`{"queue":"q","partition":"p"}`:          printed(noWarnings.ScanReplay),
+		`{"consumerGroup":"g","error":"\ud83d"}`: printed(noWarnings.ScanDeadLetter),
+		`{"enabled":true}`:                       printed(noWarnings.ScanSwitch),
 		`consumerGroup=g&autoAck=true&batch=3`:   readPop,
 	} {
 		want, err := read(input)

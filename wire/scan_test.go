@@ -176,16 +176,17 @@ func TestScanExtend(t *testing.T) {
 		`{"seconds":2147483647}`: 2147483647, `{"seconds":30}`: 30, `{"seconds":3e1}`: 30, `{"x":1,"seconds":2}`: 2,
 		``: 0, ` `: 0, `{}`: 0, `[]`: 0, `null`: 0,
 	} {
-		got, ok, err := ScanExtend([]byte(body))
-		if got != want || ok != (want != 0) || err != nil {
-			t.Errorf("%q: got %d, %v, %v; want %d", body, got, ok, err, want)
+		got, _, err := noWarnings.ScanSharedExtend([]byte(body))
+		if got != want || err != nil {
+			t.Errorf("%q: got %d, %v; want %d", body, got, err, want)
 		}
 	}
 	for _, body := range []string{
 		`{"seconds":2147483648}`, `{"seconds":99999999999}`, `{"seconds":1e12}`, `{"seconds":1e400}`, `{"seconds":-5}`, `{"seconds":1.5}`,
 	} {
-		if _, ok, err := ScanExtend([]byte(body)); ok || AsError(err) == nil || AsError(err).Code != InvalidRequest || !strings.Contains(err.Error(), "at most 2147483647") {
-			t.Errorf("%q: got %v, %v; want a refusal with the bound", body, ok, err)
+		got, _, err := noWarnings.ScanSharedExtend([]byte(body))
+		if got != 0 || AsError(err) == nil || AsError(err).Code != InvalidRequest || !strings.Contains(err.Error(), "at most 2147483647") {
+			t.Errorf("%q: got %v, %v; want a refusal with the bound", body, got, err)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestScanTrace(t *testing.T) {
 		"names are told once":      {head + `1,"traceNames":["b","a","b"]}`, TraceRequest{"t", "p", []byte("1"), QueueModeGroup, "info", []string{"b", "a"}}},
 		"all":                      {head + `[],"consumerGroup":"g","eventType":"step","x":[{"data":1}]}`, TraceRequest{"t", "p", []byte("[]"), "g", "step", nil}},
 	} {
-		got, err := ScanTrace([]byte(c.body))
+		got, err := noWarnings.ScanTrace([]byte(c.body))
 		if err != nil || !cmp.Equal(got, c.want) {
 			t.Errorf("%s: %v\n%s", rule, err, cmp.Diff(c.want, got))
 		}
@@ -49,7 +49,7 @@ func TestScanTraceRefuses(t *testing.T) {
 		"more than an object":    `{"transactionId":"t","partitionId":"p","data":1}x`,
 		"an event with controls": `{"transactionId":"t","partitionId":"p","data":1,"eventType":"\n"}`,
 	} {
-		if _, err := ScanTrace([]byte(body)); AsError(err) == nil || AsError(err).Code != InvalidRequest {
+		if _, err := noWarnings.ScanTrace([]byte(body)); AsError(err) == nil || AsError(err).Code != InvalidRequest {
 			t.Errorf("%s: %v", rule, err)
 		}
 	}
@@ -66,17 +66,17 @@ func numbered(n int) string {
 func TestScanSwitch(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[string]bool{`{"enabled":true}`: true, ` {"x":1,"enabled":false} `: false} {
-		if got, err := ScanSwitch([]byte(body)); err != nil || got != want {
+		if got, err := noWarnings.ScanSwitch([]byte(body)); err != nil || got != want {
 			t.Errorf("%s: %v %v", body, got, err)
 		}
 	}
 	for _, body := range []string{``, " \n", `{}`, `{"enabled":"true"}`, `{"enabled":1}`, `{"enabled":null}`} {
-		if _, err := ScanSwitch([]byte(body)); AsError(err) == nil || AsError(err).Text() != "enabled (boolean) is required" {
+		if _, err := noWarnings.ScanSwitch([]byte(body)); AsError(err) == nil || AsError(err).Text() != "enabled (boolean) is required" {
 			t.Errorf("%s: %v", body, err)
 		}
 	}
 	for _, body := range []string{`{"enabled":true,"enabled":true}`, `{"enabled":true}}`, `true`} {
-		if on, err := ScanSwitch([]byte(body)); err == nil || on {
+		if on, err := noWarnings.ScanSwitch([]byte(body)); err == nil || on {
 			t.Errorf("%s: accepted", body)
 		}
 	}
@@ -139,7 +139,7 @@ func FuzzScanTrace(f *testing.F) {
 	f.Add([]byte(`{"transactionId":null,"data":1}`))
 	f.Add([]byte(`{"transactionId":"t","partitionId":"p","data":{},"traceNames":""}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		got, err := ScanTrace(body)
+		got, err := noWarnings.ScanTrace(body)
 		want, wantErr := oracleTrace(body)
 		skipRepaired(t, body, err)
 		if (err == nil) != (wantErr == nil) {

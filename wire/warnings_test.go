@@ -35,7 +35,7 @@ func parserOf(t testing.TB, request string) func(*Parser) error {
 				_, err = p.ScanAck(body, r.Op == OpAckBatch)
 			}
 		case OpExtend:
-			_, _, err = p.ScanExtend(body)
+			_, _, err = p.ScanSharedExtend(body)
 		case OpTransaction:
 			_, err = p.ScanTransaction(body)
 		case OpConfigure:

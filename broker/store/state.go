@@ -3,14 +3,11 @@ package store
 import (
 	"context"
 	"encoding/json"
-	"errors"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
 )
 
-// The operator's switches and other state that all brokers of a cell share, as keys of State.
+// The keys of the operator's switches, which all brokers of a cell share.
 const (
 	StateMaintenance    = "maintenance_mode"     // pushes go to the spool
 	StatePopMaintenance = "pop_maintenance_mode" // pops deliver nothing
@@ -22,11 +19,8 @@ const (
 	StateEphemeralPaused      = "ephemeral_paused"
 )
 
-var (
-	stateOf  = statement(`SELECT value FROM queen.system_state WHERE key = $1`)
-	setState = statement(`INSERT INTO queen.system_state (key, value) VALUES ($1, $2)
+var setState = statement(`INSERT INTO queen.system_state (key, value) VALUES ($1, $2)
 ON CONFLICT (key) DO UPDATE SET value = excluded.value, updated_at = clock_timestamp()`)
-)
 
 // switchState is how a switch is stored.
 type switchState struct {
@@ -74,27 +68,7 @@ func (s *Store) Switches(ctx context.Context) (now Switches, err error) {
 
 // SetSwitch sets the switch of that key for all brokers. It is durable when it returns.
 func (s *Store) SetSwitch(ctx context.Context, key string, on bool) error {
-	return s.SetState(ctx, key, switchState{on})
-}
-
-// State reads the value that all brokers share under key into v, as encoding/json does, and reports whether there is
-// one.
-func (s *Store) State(ctx context.Context, key string, v any) (bool, error) {
-	var raw json.RawMessage
-	err := s.queryRow(ctx, "read state", stateOf, key).Scan(&raw)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return false, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(raw, v)
-	}
-	return err == nil, pg.Error("read state", err)
-}
-
-// SetState stores v as JSON under key for all brokers. It is durable when it returns; other brokers see it when they
-// next look.
-func (s *Store) SetState(ctx context.Context, key string, v any) error {
-	raw, err := json.Marshal(v)
+	raw, err := json.Marshal(switchState{on})
 	if err != nil {
 		return pg.Error("write state", err)
 	}

@@ -49,12 +49,6 @@ type HangUpHandler interface {
 	OnHangUp()
 }
 
-// HangUpFunc makes a function a HangUpHandler.
-type HangUpFunc func()
-
-// OnHangUp implements HangUpHandler.
-func (f HangUpFunc) OnHangUp() { f() }
-
 // Begin starts a request that has been read from c. The previous one must have ended.
 //
 // A client that closes only its sending side looks like one that has gone, but it does so right after its request. With

@@ -8,6 +8,12 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
+// HangUpFunc makes a function a HangUpHandler.
+type HangUpFunc func()
+
+// OnHangUp implements HangUpHandler.
+func (f HangUpFunc) OnHangUp() { f() }
+
 // awaitSweep waits until the request has taken WatchAfter.
 func awaitSweep(t *testing.T, h *HangUp) {
 	t.Helper()

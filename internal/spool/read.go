@@ -20,7 +20,7 @@ type Record struct {
 	Since  time.Time // of an unsure one: not before this time
 }
 
-// Batch is the oldest records of the spool. Settle or Return it before the next.
+// Batch is the oldest records of the spool. Settle it before the next.
 type Batch struct {
 	Records []Record
 	extents []extent // of Records
@@ -173,9 +173,6 @@ func (b *Batch) Settle() error {
 	}
 	return nil
 }
-
-// Return leaves the batch to come again. unsure says that some of it may have been delivered.
-func (b *Batch) Return(unsure bool) { b.SettleSome(nil, unsure) }
 
 // SettleSome settles the records with these indexes and returns the others, of which unsure says that some may have been
 // delivered.

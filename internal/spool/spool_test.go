@@ -136,13 +136,13 @@ func TestAReturnedBatchComesAgain(t *testing.T) {
 	add(t, s, "a", "b", "c")
 	b, all := read(t, s, 2)
 	want(t, all, "a", "b")
-	b.Return(false)
+	b.SettleSome(nil, false)
 	b, all = read(t, s, 2)
 	want(t, all, "a", "b")
-	b.Return(true)
+	b.SettleSome(nil, true)
 	b, all = read(t, s, 3)
 	want(t, all, "a?", "b?", "c")
-	b.Return(false) // what was unsure stays so
+	b.SettleSome(nil, false) // what was unsure stays so
 	b, all = read(t, s, 1)
 	want(t, all, "a?")
 	settle(t, b)
@@ -532,7 +532,7 @@ func TestTheSpoolIsAQueue(t *testing.T) {
 					rt.Skip("no batch")
 				}
 				unsure := rapid.Bool().Draw(rt, "unsure")
-				batch.Return(unsure)
+				batch.SettleSome(nil, unsure)
 				for i := range batch.Records {
 					model[i].unsure = model[i].unsure || unsure
 				}

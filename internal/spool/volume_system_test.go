@@ -75,7 +75,7 @@ func TestFullVolumeWithoutAPositionFileDrains(t *testing.T) {
 
 	b, _ := read(t, s, 1)
 	afterCrash("a?", "b?")
-	b.Return(false)
+	b.SettleSome(nil, false)
 	afterCrash("a", "b")
 	b, all := read(t, s, 9)
 	want(t, all, "a", "b")

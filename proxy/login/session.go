@@ -178,12 +178,8 @@ func (c *call) sessionToken() (wire.SessionToken, error) {
 // clusterTokenTTL is short because revoking an operator key does not end its tokens.
 const clusterTokenTTL = time.Minute
 
-// ClusterToken returns a token with which an operator key is admin of one cluster's queues.
-func (s *Service) ClusterToken(operatorKey, cluster uuid.UUID) (wire.SessionToken, error) {
-	return s.ScopedClusterToken(operatorKey, cluster, "")
-}
-
-// ScopedClusterToken is ClusterToken for a token that is limited to a scope, unless scope is "".
+// ScopedClusterToken returns a token with which an operator key is admin of one cluster's queues. It is limited to a scope,
+// unless scope is "".
 func (s *Service) ScopedClusterToken(operatorKey, cluster uuid.UUID, scope string) (wire.SessionToken, error) {
 	now := time.Now()
 	token, err := auth.DashboardToken{User: operatorKey, Cluster: cluster, Scope: scope, Issued: now, Expires: now.Add(clusterTokenTTL)}.Sign(s.key)

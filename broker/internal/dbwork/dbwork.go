@@ -65,15 +65,6 @@ func ForTenant(ctx context.Context, tenant uuid.UUID) context.Context {
 	return context.WithValue(ctx, workKey{}, &work{connections: c, tenant: tenant})
 }
 
-// Tenant returns the tenant of a marked context, which is uuid.Nil for shared work.
-func Tenant(ctx context.Context) (tenant uuid.UUID, marked bool) {
-	w, marked := ctx.Value(workKey{}).(*work)
-	if !marked {
-		return uuid.Nil, false
-	}
-	return w.tenant, true
-}
-
 // Turn is the permission to hold a connection. The zero value belongs to work that takes no turn.
 type Turn struct{ work *work }
 

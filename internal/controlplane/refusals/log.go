@@ -55,13 +55,9 @@ func New(pool *pgxpool.Pool) *Log {
 	}
 }
 
-// Record keeps a refusal unless sampling leaves it out. For a kept one it calls request, which describes the request and
-// must set RequestID to a UUID. cluster is uuid.Nil if it is unknown. Record does no I/O.
-func (l *Log) Record(cluster uuid.UUID, e *wire.Error, now time.Time, request func() wire.Refusal) {
-	l.RecordToken(cluster, e, "", now, request)
-}
-
-// RecordToken is Record with the reason why a token was refused, or "" if the cause is not a token.
+// RecordToken keeps a refusal unless sampling leaves it out. For a kept one it calls request, which describes the request and
+// must set RequestID to a UUID. cluster is uuid.Nil if it is unknown. reason says why a token was refused, and is "" if the
+// cause is not a token. RecordToken does no I/O.
 func (l *Log) RecordToken(cluster uuid.UUID, e *wire.Error, reason wire.TokenReason, now time.Time, request func() wire.Refusal) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -46,7 +46,7 @@ func (w *world) exec(sql string) int64 {
 
 func (w *world) refuse(cluster uuid.UUID, e *wire.Error, at time.Time) uuid.UUID {
 	id := uuid.New()
-	w.Record(cluster, e, at, func() wire.Refusal { return wire.Refusal{RequestID: id.String()} })
+	w.RecordToken(cluster, e, "", at, func() wire.Refusal { return wire.Refusal{RequestID: id.String()} })
 	return id
 }
 
@@ -118,7 +118,7 @@ func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
 	load := steady.StartFailing(t, func() error {
 		err := errors.New("the refusal was dropped")
 		now = now.Add(time.Minute) // slow enough for sampling to keep each one
-		w.Record(w.cluster, limited, now, func() wire.Refusal {
+		w.RecordToken(w.cluster, limited, "", now, func() wire.Refusal {
 			last, err = uuid.New(), nil
 			return wire.Refusal{RequestID: last.String()}
 		})

@@ -94,12 +94,6 @@ type Floors struct {
 	Refused      int `json:"refused,omitzero"`      // and that were not, for a limit
 }
 
-// Smoke are the floors of the combined smoke run, Nightly those of one nightly cell.
-var (
-	Smoke   = Floors{Pushes: 3000, Acks: 2000, Redeliveries: 5}
-	Nightly = Floors{Pushes: 20000, Acks: 15000, Redeliveries: 5}
-)
-
 // Queue returns the queue of a tenant, nil when the header does not name it.
 func (h *Header) Queue(tenant, name string) *Queue {
 	i := slices.IndexFunc(h.Queues, func(q Queue) bool { return q.Tenant == tenant && q.Name == name })

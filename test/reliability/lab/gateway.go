@@ -18,7 +18,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -38,7 +37,6 @@ type Gateway struct {
 	kafka  string
 	broker string // see Config.AllInOne
 	pinned bool   // see Config.PinnedGateway
-	starts atomic.Int32
 }
 
 // cell is what a cell with gateways has and one without needs not: the key that gateways sign with, and one tenant.
@@ -220,7 +218,6 @@ func (g *Gateway) environment() []string {
 
 // Launch starts the process and does not wait.
 func (g *Gateway) Launch() error {
-	g.starts.Add(1)
 	command := "gateway"
 	if g.lab.cfg.AllInOne {
 		command = "up"
@@ -249,11 +246,6 @@ func (l *Lab) ClientAddrs() (http, kafka string) {
 		return l.Balancer.Addr, l.Balancer.Kafka
 	}
 	return l.Gateways[0].Addr, l.Gateways[0].kafka
-}
-
-// GatewaysDied reports whether a gateway has been started more than once.
-func (l *Lab) GatewaysDied() bool {
-	return slices.ContainsFunc(l.Gateways, func(g *Gateway) bool { return g.starts.Load() > 1 })
 }
 
 // certify makes the certificate that gateways show, and that nobody is asked to believe.

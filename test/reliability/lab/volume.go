@@ -67,9 +67,6 @@ func newVolume(dir string, mounted bool, size int64) (*Volume, error) {
 // Path is the folder of the spool.
 func (v *Volume) Path() string { return filepath.Join(v.dir, "spool") }
 
-// Mounted reports whether the volume is a file system of its own.
-func (v *Volume) Mounted() bool { return v.image != "" }
-
 // mount mounts the image. The journal is written every 300 s only, so that what nobody synced stays in memory, as on a
 // machine whose power fails right away.
 func (v *Volume) mount() error {
