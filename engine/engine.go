@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/valyala/fasthttp/fasthttputil"
 
 	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/client"
@@ -135,7 +136,7 @@ func (e *Engine) open(ctx context.Context, cfg *Config) (*broker.Broker, error) 
 		return nil, fmt.Errorf("Broker.Encryption: %w", err)
 	}
 
-	pipe := newPipeListener()
+	pipe := memoryListener{fasthttputil.NewInmemoryListener()}
 	transport := &http.Transport{DialContext: pipe.dial, MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute}
 	// An embedded broker does not restart, so a call after Close should not wait for that.
 	retry := client.Retry{Attempts: 4}

@@ -2,7 +2,6 @@ package httpkit
 
 import (
 	"errors"
-	"net"
 	"strconv"
 
 	"github.com/valyala/fasthttp"
@@ -70,7 +69,7 @@ func CloseAfter(ctx *fasthttp.RequestCtx) {
 func HeadError(err error) *wire.Error {
 	err = redactedError{err} // the access log shows the cause
 	var small *fasthttp.ErrSmallBuffer
-	var ne net.Error
+	var ne interface{ Timeout() bool }
 	var e *wire.Error
 	switch {
 	case errors.As(err, &small):

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/valyala/fasthttp/fasthttputil"
+
 	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
@@ -115,10 +117,15 @@ func (s *deadline) armLocked(arm func(time.Time) error) error {
 	return err
 }
 
+// deadlinePassed reports whether a read or a write ended at its deadline. An engine's in-memory connections have their own error.
+func deadlinePassed(err error) bool {
+	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, fasthttputil.ErrTimeout)
+}
+
 // extended reports whether err is a timeout of a deadline that has since been extended. If so, it sets the timer again and
 // the caller retries.
 func (s *deadline) extended(err error, arm func(time.Time) error) bool {
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
+	if !deadlinePassed(err) {
 		return false
 	}
 	s.mu.Lock()

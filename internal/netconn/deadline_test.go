@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/valyala/fasthttp/fasthttputil"
 )
 
 // told counts how often its owner is told of a deadline.
@@ -271,4 +273,23 @@ func BenchmarkDeadlines(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestAnInMemoryConnectionOutlivesItsDeadlines(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		pipe := fasthttputil.NewPipeConns()
+		c := WithLazyDeadlines(pipe.Conn1())
+		must(t, c.SetReadDeadline, time.Second)
+		must(t, c.SetReadDeadline, time.Minute)
+		start := time.Now()
+		_, err := c.Read(make([]byte, 1))
+		want(t, "the read timed out", deadlinePassed(err), true)
+		want(t, "its duration", time.Since(start), time.Minute)
+
+		in := Input{conn: c}
+		stop := in.readUntilHangUp(1, func() { t.Error("the end of the watch is taken for a hang-up") })
+		synctest.Wait()
+		stop()
+	})
 }

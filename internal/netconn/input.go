@@ -1,10 +1,8 @@
 package netconn
 
 import (
-	"errors"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -71,7 +69,7 @@ func (in *Input) readUntilHangUp(limit int, gone func()) (stop func()) {
 		if err == nil && awaitHangUp(in.conn, stopped) {
 			err = io.EOF
 		}
-		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) { // only stop sets a deadline
+		if err != nil && !deadlinePassed(err) { // only stop sets a deadline
 			in.err = err
 			gone()
 		}
