@@ -14,6 +14,27 @@ type HangUpFunc func()
 // OnHangUp implements HangUpHandler.
 func (f HangUpFunc) OnHangUp() { f() }
 
+// watchablePair returns both ends of a Unix socket. Unlike on TCP, one end sees the other's close as soon as that returns.
+func watchablePair(t testing.TB) (client, served *net.UnixConn) {
+	t.Helper()
+	if !watchersSupported {
+		t.Skip("no watchers on this system")
+	}
+	ln, err := net.ListenUnix("unix", &net.UnixAddr{}) // the kernel chooses a name
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	if client, err = net.DialUnix("unix", nil, ln.Addr().(*net.UnixAddr)); err == nil {
+		served, err = ln.AcceptUnix()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close(); served.Close() })
+	return client, served
+}
+
 // awaitSweep waits until the request has taken WatchAfter.
 func awaitSweep(t *testing.T, h *HangUp) {
 	t.Helper()
@@ -26,7 +47,7 @@ func awaitSweep(t *testing.T, h *HangUp) {
 
 func TestACloseRightAfterTheRequestIsAHalfClose(t *testing.T) {
 	t.Parallel()
-	served, client := newPipe()
+	client, served := watchablePair(t)
 	_ = client.CloseWrite()
 	var h HangUp
 	h.Begin(served, true)
@@ -108,7 +129,7 @@ func awaitWatchers(t *testing.T) {
 func TestAHangUpAffectsOnlyItsOwnRequest(t *testing.T) {
 	t.Parallel()
 	var h HangUp
-	served, client := newPipe()
+	client, served := watchablePair(t)
 	h.Begin(served, true)
 	awaitSweep(t, &h)
 	h.End()
@@ -119,7 +140,7 @@ func TestAHangUpAffectsOnlyItsOwnRequest(t *testing.T) {
 	h.Begin(served, false)
 	await(t, h.Done())
 	h.End()
-	open, _ := newPipe()
+	_, open := watchablePair(t)
 	h.Begin(open, false)
 	defer h.End()
 	select {
@@ -138,7 +159,7 @@ func quickRequest(h *HangUp, c net.Conn, handler HangUpHandler) {
 
 func TestAQuickRequestAllocatesNothing(t *testing.T) {
 	var h HangUp
-	served, _ := newPipe()
+	_, served := watchablePair(t)
 	if n := testing.AllocsPerRun(1000, func() { quickRequest(&h, served, HangUpFunc(func() {})) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -147,7 +168,7 @@ func TestAQuickRequestAllocatesNothing(t *testing.T) {
 // BenchmarkHangUp measures what a request pays that ends before it is watched.
 func BenchmarkHangUp(b *testing.B) {
 	var h HangUp
-	served, _ := newPipe()
+	_, served := watchablePair(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		quickRequest(&h, served, HangUpFunc(func() {}))

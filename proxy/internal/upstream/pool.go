@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -128,7 +127,6 @@ type Config struct {
 	SlowStart      time.Duration // ramp-up time of a recovered broker; disabled unless positive
 	Multiplex      bool          // share one connection per broker among small requests
 
-	InProcess map[string]func() (net.Conn, error) // replaces the network for these broker addresses
 }
 
 // Pools holds one Pool per cell and probes their brokers. Set its exported fields before first use; it is then safe for
@@ -158,7 +156,7 @@ type Pools struct {
 
 // NewPools returns an empty set of pools. Call Close to stop their probes.
 func NewPools(log *slog.Logger, c Config, t *Tokens) *Pools {
-	d := &dialer{connectTimeout: c.ConnectTimeout, maxIdle: c.MaxIdleConns, inProcess: c.InProcess}
+	d := &dialer{connectTimeout: c.ConnectTimeout, maxIdle: c.MaxIdleConns}
 	ps := &Pools{
 		log: log, dialer: d, tokens: t, override: map[string]string{}, interval: c.ProbeInterval, slowStart: max(c.SlowStart, 0), multiplex: c.Multiplex,
 		lookup: dnscache.LookupHost, OnBrokerLost: func(string) {}, byCell: map[string]*Pool{},
