@@ -272,10 +272,10 @@ apps-setup: $(APPS)/app.js bin/bench-python/.packages
 	@scripts/need.sh redis
 
 # What the groups `proxies` and `peers` compare with, when they are asked for.
-RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS))$(findstring jobs,$(ARGS))$(findstring tenants,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
+RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS))$(findstring tenants,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
 EVERY_RIVAL := redis nginx haproxy caddy
 BENCH_RUNS = $(if $(findstring -group,$(ARGS)),$(findstring $1,$(ARGS)),$1)
-bench: $(if $(call BENCH_RUNS,sdks),sdk-setup) $(if $(call BENCH_RUNS,apps)$(call BENCH_RUNS,pipeline)$(call BENCH_RUNS,paths),apps-setup) ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags
+bench: $(if $(call BENCH_RUNS,apps)$(call BENCH_RUNS,pipeline)$(call BENCH_RUNS,paths),apps-setup) ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags
 	@scripts/need.sh postgres
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
 	go run ./test/bench $(ARGS)
