@@ -196,7 +196,7 @@ func TestRequestsOfReleasedClientsAreAccepted(t *testing.T) {
 			ackInTx + `,"status":"completed"},{"type":"push","items":[{"queue":"q","payload":1}]}],"requiredLeases":[]}`,
 		},
 		"Queen's dashboard": {partialSeek},
-		"Queengate's SDKs and queenctl, up to 0.10.0": {
+		"Queengate's SDKs, queenctl and OpenAPI document": {
 			pushItemOf + `"transactionId":"t","dedupUntil":"started","headers":{"a":"b"}}]}`,
 			`POST /push?spool=false {"items":[]}`,
 			`POST /ack/batch?next=true&queue=q&partition=p&consumerGroup=g&subscriptionMode=all&batch=1&leases=4&leaseSeconds=30 ` +

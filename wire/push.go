@@ -37,5 +37,5 @@ type PushResult struct {
 	Error         string     // only for Failed
 	Code          Code       // only for Failed
 	Outcome       Outcome    // only for Failed: unknown when it may have been stored all the same
-	DedupUntil    DedupUntil // of the item; SDKs of 0.10.0 refuse a duplicate without it
+	DedupUntil    DedupUntil // repeats that of the item
 }
