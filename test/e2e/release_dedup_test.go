@@ -4,7 +4,7 @@ package e2e
 
 import "testing"
 
-// The release's broker neither reads nor updates the index. It writes beside today's, and then alone, as after a rollback.
+// The release's broker writes beside today's, and then alone, as after a rollback.
 func TestReleasedBrokersLeaveTheDedupIndexExact(t *testing.T) {
 	rel := lastRelease(t)
 	s := startTwoCells(t)

@@ -9,19 +9,19 @@ import (
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-// The release speaks another version of the multiplexed protocol, and its brokers do not expect a half-close outside a poll.
 func TestReleaseBesideTodayHandlesHangUps(t *testing.T) {
 	rel := lastRelease(t)
-	t.Run("released broker", func(t *testing.T) {
-		c := startRelayed(t, 1, func(s *stack.Stack) { s.Brokers[0].Binary = rel.server() })
-		popsDuringAStall(t, c, "wait=false", 20) // the gateway releases the leases
-		pushesDuringAStall(t, c)
-	})
-	t.Run("released gateway", func(t *testing.T) {
-		c := startRelayed(t, 1, func(s *stack.Stack) { s.Gateways[0].Binary = rel.server() })
-		popsDuringAStall(t, c, "wait=true", 20) // it passes the hang-ups of polls on
-		pushesDuringAStall(t, c)
-	})
+	for name, prepare := range map[string]func(*stack.Stack){
+		"released broker":  func(s *stack.Stack) { s.Brokers[0].Binary = rel.server() },
+		"released gateway": func(s *stack.Stack) { s.Gateways[0].Binary = rel.server() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startRelayed(t, 1, prepare)
+			popsDuringAStall(t, c, "wait=false", 20)
+			popsDuringAStall(t, c, "wait=true", 20)
+			pushesDuringAStall(t, c)
+		})
+	}
 }
 
 // pushesDuringAStall checks that abandoned pushes do no harm to a patient one.
