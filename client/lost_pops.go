@@ -132,7 +132,7 @@ func (l *lostPops) release(ctx context.Context, ids []uuid.UUID) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, id := range ids {
-		if err != nil || l.pending[id] { // an older server responds with 404
+		if err != nil || l.pending[id] {
 			delete(l.pending, id)
 		} else {
 			l.pending[id] = true

@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"net/url"
 
 	"github.com/queengate/queengate/wire"
@@ -19,9 +17,6 @@ func (c *Client) AllQueueOptions(ctx context.Context) (map[string]wire.QueueOpti
 			NextAfter string        `json:"nextAfter"`
 		}
 		_, err := c.ask(ctx, &call{method: "GET", path: "/api/v1/resources/queue-options?" + query.Encode(), repeatable: true}, &page)
-		if isNotFound(err) {
-			return c.readOptionsOfEachQueue(ctx)
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -33,29 +28,4 @@ func (c *Client) AllQueueOptions(ctx context.Context) (map[string]wire.QueueOpti
 		}
 		query.Set("after", page.NextAfter)
 	}
-}
-
-// readOptionsOfEachQueue is AllQueueOptions for a gateway or broker of 0.10.0.
-func (c *Client) readOptionsOfEachQueue(ctx context.Context) (map[string]wire.QueueOptions, error) {
-	queues, err := c.Queues(ctx)
-	if err != nil {
-		return nil, err
-	}
-	all := map[string]wire.QueueOptions{}
-	for _, q := range queues {
-		detail, err := c.Queue(ctx, q.Name)
-		if isNotFound(err) { // it was deleted meanwhile
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		all[q.Name] = detail.Options
-	}
-	return all, nil
-}
-
-func isNotFound(err error) bool {
-	e, ok := errors.AsType[*Error](err)
-	return ok && e.Status == http.StatusNotFound
 }

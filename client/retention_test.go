@@ -37,7 +37,7 @@ func TestAPeriodTakesEffectAlone(t *testing.T) {
 	} {
 		c, s := start(t, script(t, tt.stored, answer{status: 200, body: `{"configured":true}`}))
 		_, err := c.Configure(t.Context(), "q", tt.options)
-		if got := s.seen()[1].body; err != nil || got != `{"queue":"q","options":`+tt.want+`,"mode":"merge"}` {
+		if got := s.seen()[1].body; err != nil || got != `{"queue":"q","options":`+tt.want+`}` {
 			t.Errorf("%s: sent %s, want the options %s; error: %v", name, got, tt.want, err)
 		}
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"strconv"
@@ -69,11 +68,7 @@ func (c *Client) ListSchedules(ctx context.Context, after string, limit int) (sc
 // ListSchedulesWithPayloads is [Client.ListSchedules] with payloads, of which a page has at most 1 MiB. If a schedule has neither
 // Payload nor PayloadWithheld, read it with [Client.GetSchedule].
 func (c *Client) ListSchedulesWithPayloads(ctx context.Context, after string, limit int) (_ []wire.Schedule, next string, _ error) {
-	schedules, next, err := c.listSchedules(ctx, url.Values{"payloads": {"true"}}, after, limit)
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.InvalidRequest { // a gateway of 0.10.0
-		return c.ListSchedules(ctx, after, limit)
-	}
-	return schedules, next, err
+	return c.listSchedules(ctx, url.Values{"payloads": {"true"}}, after, limit)
 }
 
 func (c *Client) listSchedules(ctx context.Context, query url.Values, after string, limit int) (_ []wire.Schedule, next string, err error) {

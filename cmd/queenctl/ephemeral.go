@@ -106,57 +106,57 @@ func (a *app) ephemeralPopCommand() *cobra.Command {
 	return cmd
 }
 
-// ephemeralFlags are nil unless they are given.
-type ephemeralFlags struct {
-	maxLength, maxBytes, ttl, lease, retryLimit, windowMillis, windowCount *int
-	policy                                                                 *string
-}
+// windowFlags are nil unless they are given.
+type windowFlags struct{ millis, count *int }
 
-// applyTo keeps the options that are not given, which a server of 0.10.0 would reset.
-func (f ephemeralFlags) applyTo(o wire.EphemeralOptions) wire.EphemeralOptions {
-	for option, given := range map[*int]*int{
-		&o.MaxLength: f.maxLength, &o.MaxBytes: f.maxBytes, &o.TTLSeconds: f.ttl, &o.LeaseSeconds: f.lease,
-		&o.RetryLimit: f.retryLimit, &o.Window.Millis: f.windowMillis, &o.Window.Count: f.windowCount,
-	} {
-		if given != nil {
-			*option = *given
-		}
+// window returns the window to send, or the zero value for no change. The server replaces a window as a whole, so a bound
+// that is not given is read first.
+func (f windowFlags) window(ctx context.Context, c *client.Client, queue string) (w wire.EphemeralWindow, _ error) {
+	if f.millis == nil && f.count == nil {
+		return w, nil
 	}
-	if f.policy != nil {
-		o.Policy = *f.policy
+	queues, err := c.EphemeralQueues(ctx)
+	if err != nil {
+		return w, err
 	}
-	o.TTLSeconds = cmp.Or(o.TTLSeconds, -1) // Configure would take zero as unchanged
-	o.Window.Millis = cmp.Or(o.Window.Millis, -1)
-	return o
+	if i := slices.IndexFunc(queues, func(q wire.EphemeralQueue) bool { return q.Queue == queue }); i >= 0 {
+		w = queues[i].Options.Window
+	}
+	w.Millis = *cmp.Or(f.millis, &w.Millis)
+	w.Count = *cmp.Or(f.count, &w.Count)
+	w.Millis = cmp.Or(w.Millis, -1) // Configure would take zero as unchanged
+	return w, nil
 }
 
 func (a *app) ephemeralConfigureCommand() *cobra.Command {
-	var flags ephemeralFlags
+	var (
+		o      wire.EphemeralOptions
+		ttl    *int
+		bounds windowFlags
+	)
 	cmd := command(a.data, "configure QUEUE", "Declare a queue or change the given options",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			queues, err := c.EphemeralQueues(ctx)
-			if err != nil {
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
+			if ttl != nil {
+				o.TTLSeconds = cmp.Or(*ttl, -1) // Configure would take zero as unchanged
+			}
+			if o.Window, err = bounds.window(ctx, c, args[0]); err != nil {
 				return err
 			}
-			var current wire.EphemeralOptions
-			if i := slices.IndexFunc(queues, func(q wire.EphemeralQueue) bool { return q.Queue == args[0] }); i >= 0 {
-				current = queues[i].Options
-			}
-			stored, err := c.Ephemeral(args[0]).Configure(ctx, flags.applyTo(current))
+			stored, err := c.Ephemeral(args[0]).Configure(ctx, o)
 			if err != nil {
 				return err
 			}
 			return a.printf(stored, "Configured ephemeral queue %s.", args[0])
 		}, a.ephemeralNames())
 	f := cmd.Flags()
-	f.Var(ifGiven(&flags.maxLength, parsePositive), "max-length", "largest `number` of messages held")
-	f.Var(ifGiven(&flags.maxBytes, positive(parse.Bytes)), "max-bytes", "`size` of the payloads held at most, such as 16MiB")
-	f.Var(ifGiven(&flags.policy, verbatim), "policy", "`action` when full: reject or dropOldest")
-	f.Var(ifGiven(&flags.ttl, secondsAs[int]), "ttl", "`duration` after which a message is dropped; 0 for never")
-	f.Var(ifGiven(&flags.lease, secondsAs[int]), "lease", "`duration` that a consumer has to acknowledge")
-	f.Var(ifGiven(&flags.retryLimit, parsePositive), "retry-limit", "`number` of deliveries, the first included")
-	f.Var(ifGiven(&flags.windowMillis, parseMilliseconds), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
-	f.Var(ifGiven(&flags.windowCount, parseInt), "window-count", "`number` of messages that ends the window early")
+	f.Var(parsed(&o.MaxLength, parsePositive), "max-length", "largest `number` of messages held")
+	f.Var(parsed(&o.MaxBytes, positive(parse.Bytes)), "max-bytes", "`size` of the payloads held at most, such as 16MiB")
+	f.Var(parsed(&o.Policy, verbatim), "policy", "`action` when full: reject or dropOldest")
+	f.Var(ifGiven(&ttl, secondsAs[int]), "ttl", "`duration` after which a message is dropped; 0 for never")
+	f.Var(parsed(&o.LeaseSeconds, secondsAs[int]), "lease", "`duration` that a consumer has to acknowledge")
+	f.Var(parsed(&o.RetryLimit, parsePositive), "retry-limit", "`number` of deliveries, the first included")
+	f.Var(ifGiven(&bounds.millis, parseMilliseconds), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
+	f.Var(ifGiven(&bounds.count, parseInt), "window-count", "`number` of messages that ends the window early")
 	return cmd
 }
 

@@ -31,6 +31,10 @@ func TestEphemeralConfigureKeepsTheOtherOptions(t *testing.T) {
 	if got := decode[wire.EphemeralOptions](c, "ephemeral", "configure", "q", "--max-length", "7"); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
+	want.Window.Count = 3
+	if got := decode[wire.EphemeralOptions](c, "ephemeral", "configure", "q", "--window-count", "3"); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
 	want.TTLSeconds, want.Window.Millis = 0, 0
 	if got := decode[wire.EphemeralOptions](c, "ephemeral", "configure", "q", "--ttl", "0", "--window-ms", "0"); got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Scenarios in which the response to a pop is lost. Their leases last an hour, so only a release can deliver a message again.
+// Scenarios in which the response to a pop is lost. With a lease of an hour, only a release can deliver a message again.
 
 const releasePath = "/lost-pops"
 
@@ -75,8 +75,9 @@ func stopAbortsResponse(s *session) {
 	next.stop()
 }
 
-// lostPopWithoutRelease runs on a server that does not know the release, which must not be retried or logged.
-func lostPopWithoutRelease(s *session) {
+// releaseRefused blocks the release, as a proxy with a list of paths does. It must not be retried or logged.
+func releaseRefused(s *session) {
+	s.inject(releasePath, always, func(x *exchange, _ func()) { x.respond(404, "") })
 	s.seed("Default", "a")
 	s.inject("/pop", 1, loseResponse)
 	c := s.consume(fields{"leaseMs": 6000})

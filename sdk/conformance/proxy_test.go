@@ -95,13 +95,6 @@ type proxy struct {
 	rules     []rule
 	exchanges []exchange
 	warned    string // the last request that got a warning although no fault had changed it
-	newer     string // a query parameter that the server is too old to know, and may warn of
-}
-
-// unexpected takes the value of a response's warning header.
-func (p *proxy) unexpected(warning string) bool {
-	onlyNewer := p.newer != "" && strings.Contains(warning, "'"+p.newer+"'") && strings.Count(warning, `"`) == 2
-	return warning != "" && !onlyNewer
 }
 
 func newProxy(t *testing.T, target string) *proxy {
@@ -177,7 +170,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	index, handle := p.begin(x)
 	handle(&x, func() {
 		p.forward(r.Context(), &x)
-		if warning := x.header.Get("X-Queen-Warning"); p.unexpected(warning) && x.uri == r.RequestURI && x.body == string(body) {
+		if warning := x.header.Get("X-Queen-Warning"); warning != "" && x.uri == r.RequestURI && x.body == string(body) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.warned = fmt.Sprintf("%s %.300s: %s", x.uri, x.body, warning)

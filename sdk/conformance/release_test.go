@@ -27,11 +27,10 @@ func TestSDKsOnReleasedServer(t *testing.T) {
 	t.Parallel()
 	tree := stack.LastRelease(t)
 	server := startServer(t, stack.Options{Binary: filepath.Join(tree, "queengate"), DSN: pgtest.DSN(t)})
-	server.unknownParameter = "spoolUnordered" // so it buffers no push
 	drivers := slices.DeleteFunc(slices.Clone(sdkdriver.Drivers), func(d sdkdriver.Driver) bool { return d.Partial })
 	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0},
 		scenario{"delays and ids", delaysAndIDsWork, 0}, scenario{"settings", queueSettings, 0},
-		scenario{"retention", periodTakesEffectAlone, 0}, scenario{"lost pop", lostPopWithoutRelease, 0}))
+		scenario{"retention", periodTakesEffectAlone, 0}, scenario{"lost pop", pollResponseLost(loseResponse), 0}))
 }
 
 // delaysAndIDsWork checks that the server applies rate limits, delayed pushes and the options for ids, and warns of no field.

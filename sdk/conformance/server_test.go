@@ -30,8 +30,6 @@ type server struct {
 	url string
 	key string // of a cluster without limits
 
-	unknownParameter string // one that the SDKs send, and that this release does not know
-
 	stop, start func()
 	operator    string
 	stack       *stack.Stack

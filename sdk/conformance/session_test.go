@@ -33,10 +33,8 @@ type session struct {
 }
 
 func newSession(t *testing.T, d *sdk, server *server) *session {
-	p := newProxy(t, server.url)
-	p.newer = server.unknownParameter
 	return &session{
-		T: t, proxy: p, sdk: d, server: server,
+		T: t, proxy: newProxy(t, server.url), sdk: d, server: server,
 		queue: fmt.Sprint("q", serial.Add(1)), key: server.newKey(t, fields{}), client: fields{},
 	}
 }

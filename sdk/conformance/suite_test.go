@@ -92,6 +92,7 @@ var scenarios = []scenario{
 	{"lost pop: error page of a proxy", pollResponseLost(badGateway), slow},
 	{"lost pop: degraded response", pollResponseLost(degraded), slow},
 	{"lost pop: aborted by a stop", stopAbortsResponse, everyRuntime},
+	{"lost pop: release refused", releaseRefused, slow},
 	{"lost pop: broker killed", brokerKilledDuringDelivery, slow},
 	{"lost pop: up killed", upKilledDuringDelivery, everyRuntime | slow},
 

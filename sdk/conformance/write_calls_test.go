@@ -52,7 +52,7 @@ func putSchedule(data string) fields {
 }
 
 func (s *session) setOptions(options fields) {
-	s.api("POST", "/configure", fields{"queue": s.queue, "mode": "merge", "options": options}, nil)
+	s.api("POST", "/configure", fields{"queue": s.queue, "options": options}, nil)
 }
 
 // after prepares a row with calls of its client.

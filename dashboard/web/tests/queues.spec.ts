@@ -17,7 +17,7 @@ test('create, configure, push to, clear and delete a queue @smoke', async ({ ui,
     'On',
     'Off',
   ]);
-  await tenant.api('POST', '/configure', { queue: 'jobs', mode: 'merge', options: { retryLimit: 9 } });
+  await tenant.api('POST', '/configure', { queue: 'jobs', options: { retryLimit: 9 } });
   await ui.save('Save options');
   expect(await tenant.api('GET', '/resources/queues/jobs')).toMatchObject({
     options: {

@@ -73,7 +73,7 @@ class LostPops:
                 self._failures += 1
                 pause = _RETRY_PAUSE * random.uniform(0.5, 1.5)
                 return max(pause, error.retry_after or 0) if isinstance(error, RateLimitError) else pause
-            refused = True  # an older server responds with 404
+            refused = True
         self._failures = 0
         for pop_id in ids:
             if refused or self._pending[pop_id]:

@@ -293,7 +293,7 @@ class AsyncQueue(Generic[T]):
         async with self._transport.in_order([("queue", self.name)]):
             if sets_retention(changes):
                 changes = with_retention_switch(changes, await self._stored_options())
-            body = encode_object(queue=self.name, mode="merge", options=changes)
+            body = encode_object(queue=self.name, options=changes)
             options = (await self._transport.request("POST", "configure", body)).body["options"]
         return decode_settings(options)
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._errors import seconds
 
@@ -41,13 +41,6 @@ class QueueSettings:
     """With `unordered`, the most leases per partition and group; 0 means no limit."""
     rate_limit: str = ""
     """With `unordered`, the most deliveries per partition and group, such as "10/s" or "100/15m"; empty for no limit."""
-
-    if not TYPE_CHECKING:  # type checkers would accept every attribute
-        def __getattr__(self, name):
-            if name == "retention_enabled":
-                # With `name` set, Python does not suggest encryption_enabled.
-                raise AttributeError("retention_enabled is gone: check retention and completed_retention instead", name="")
-            return object.__getattribute__(self, name)
 
 
 # Each setting's name on the server and, for a duration, its units per second.

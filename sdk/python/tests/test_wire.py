@@ -141,11 +141,6 @@ class WireTest(unittest.TestCase):
         for wrong in ({"retain_completed": 0}, {"completed_retention": 1}):
             self.assertRaises(InvalidRequestError, self.queue.configure, **{"retain_completed": 1, **wrong})
 
-    def test_reading_the_retention_switch_names_the_periods(self):
-        settings = self.queue.configure(retain_completed=60)
-        self.assertRaisesRegex(AttributeError, "is gone.*completed_retention", getattr, settings, "retention_enabled")
-        self.assertRaisesRegex(AttributeError, "no attribute 'other'", getattr, settings, "other")
-
     def test_timers(self):
         tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
         self.queue.schedule("cart/1", {"é": 1}, at=tomorrow, partition="p", headers={"a": "b"})

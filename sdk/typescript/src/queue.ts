@@ -133,7 +133,7 @@ export class Queue<T = unknown> {
     const result = await this.#transport.inOrder({ writes: [resource('queue', this.name)], signal }, async () => {
       const stored = setsRetention(settings) ? await this.#storedOptions(signal).catch(noneIfMissing) : undefined;
       const merged = stored ? withRetentionSwitch(settings, stored) : settings;
-      const body = encode({ queue: this.name, mode: 'merge', options: merged });
+      const body = encode({ queue: this.name, options: merged });
       const call = { method: 'POST', path: '/configure', body, repeatable: true, signal } as const;
       return (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
     });

@@ -27,13 +27,7 @@ export function toOptions(changes: QueueChanges): Options {
 
 /** A period that is stored but has no effect shows as 0. */
 export function toSettings({ retentionEnabled, ...settings }: wire.QueueOptions): QueueSettings {
-  const shown = retentionEnabled ? settings : { ...settings, retentionSeconds: 0, completedRetentionSeconds: 0 };
-  // Without type checks, a program would otherwise read undefined, and conclude that retention is off.
-  return Object.defineProperty(shown, 'retentionEnabled', {
-    get() {
-      throw invalidArgument('retentionEnabled is gone: check retentionSeconds and completedRetentionSeconds instead');
-    },
-  });
+  return retentionEnabled ? settings : { ...settings, retentionSeconds: 0, completedRetentionSeconds: 0 };
 }
 
 export function setsRetention(changes: Options): boolean {

@@ -144,11 +144,9 @@ await describe('the SDK', { concurrency: true }, () => {
     }
   });
 
-  void it('names the periods when a program reads the retention switch', async () => {
+  void it('accepts the settings that it has returned', async () => {
     const queue = qg.queue(crypto.randomUUID());
     const settings = await queue.configure({ completedRetentionMs: 60_000 });
-    assert.throws(() => Reflect.get(settings, 'retentionEnabled'), { ...invalid, message: /completedRetentionSec/ });
-    assert.deepEqual(JSON.parse(JSON.stringify(settings)), settings);
     assert.deepEqual(await queue.configure(settings), settings);
   });
 

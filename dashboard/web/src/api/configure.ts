@@ -29,7 +29,6 @@ export function configureQueue(queue: string, options: Partial<QueueOptions>, op
     write: (expect) =>
       api.post<{ options: QueueOptions; warnings?: string[] }>('/api/v1/configure', {
         queue,
-        mode: 'merge',
         options,
         expect,
       }),

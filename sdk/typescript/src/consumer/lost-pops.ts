@@ -72,7 +72,7 @@ export class LostPops {
         const pauseMs = RETRY_PAUSE_MS * (0.5 + Math.random());
         return Math.max(pauseMs, error instanceof RateLimitError ? (error.retryAfterMs ?? 0) : 0);
       }
-      refused = true; // an older server responds with 404
+      refused = true;
     }
     this.#failures = 0;
     for (const id of popIds) {

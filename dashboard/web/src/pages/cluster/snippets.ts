@@ -7,7 +7,7 @@ const api = `${location.origin}/api/v1`;
 export const sampleQueue = 'queengate-sample';
 
 const pushBody = `{"items":[{"queue":"${sampleQueue}","payload":{"hello":"world"}}]}`;
-const configureBody = `{"queue":"${sampleQueue}","mode":"merge","options":{"retentionEnabled":true,"retentionSeconds":0,"completedRetentionSeconds":3600}}`;
+const configureBody = `{"queue":"${sampleQueue}","options":{"retentionEnabled":true,"retentionSeconds":0,"completedRetentionSeconds":3600}}`;
 const pop = `/pop/queue/${sampleQueue}?consumerGroup=workers&subscriptionMode=all&wait=true`;
 
 const curl = (key: string) => (standalone ? 'curl -sS' : `curl -sS -H "Authorization: Bearer ${key}"`);

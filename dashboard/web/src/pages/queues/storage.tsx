@@ -179,8 +179,7 @@ async function fetchLargest(url: string, signal: AbortSignal) {
   const sized = await Promise.all(
     [...candidates].map(async ({ name }) => {
       const s = await api.get<Storage>(path`/api/v1/resources/queues/${name}/storage`, signal);
-      // A broker of the previous release reports only messages.
-      return { name, total: s.retainedBytes + (s.deadLetterBytes || 0) + (s.timerBytes || 0) };
+      return { name, total: s.retainedBytes + s.deadLetterBytes + s.timerBytes };
     }),
   );
   return largestBy(sized, (q) => q.total);
