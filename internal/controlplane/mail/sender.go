@@ -124,6 +124,15 @@ func (s *Sender) wake() {
 	}
 }
 
+// Step sends the next email that is due, even during a pause, and returns the result. It replaces Run where the caller controls the clock.
+func (s *Sender) Step(ctx context.Context) (claimed bool, _ error) {
+	e, at, err := s.claim(ctx, true)
+	if e == nil {
+		return false, err
+	}
+	return true, <-s.start(e, at)
+}
+
 // claim leases the next email and takes a connection for it. It returns nil if none is due, or no connection is free for it.
 func (s *Sender) claim(ctx context.Context, ignorePauses bool) (e email, at slot, err error) {
 	for _, r := range s.schedule.next(ignorePauses) {

@@ -1,7 +1,6 @@
 package mail
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -176,14 +175,4 @@ func TestEachNewCauseIsLoggedOnce(t *testing.T) {
 		s.order(sender, 1, smtptest.Reply(554, tt.reply))
 		wantText(t, log.String(), tt.reply, tt.isNew)
 	}
-}
-
-// Step sends the next email that is due, even during a pause, and returns the result. It replaces Run, so that
-// a test controls the clock.
-func (s *Sender) Step(ctx context.Context) (claimed bool, _ error) {
-	e, at, err := s.claim(ctx, true)
-	if e == nil {
-		return false, err
-	}
-	return true, <-s.start(e, at)
 }
