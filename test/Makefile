@@ -120,9 +120,9 @@ test/race: ## the default group with the race detector
 
 # A package counts as concurrent if it imports sync or sync/atomic. These do, but share little memory or are test code.
 RACE_EXEMPT := broker/store|migrations|wire|cmd|test|testkit
-test/race-quick: ## the same for the concurrent packages and cmd/queengate, which tests tenant isolation
+test/race-quick: ## the same, without slow tests, for the concurrent packages and cmd/queengate, which tests tenant isolation
 	@scripts/need.sh postgres redis cc
-	PACKAGES="./cmd/queengate $$(go list -f '{{.ImportPath}} {{.Imports}}' ./... | awk '/[[ ]sync/ && $$1 !~ "/($(RACE_EXEMPT))(/|$$)" {print $$1}')" $(GOTEST) default -race -p 3 -parallel 4 $(ARGS)
+	PACKAGES="./cmd/queengate $$(go list -f '{{.ImportPath}} {{.Imports}}' ./... | awk '/[[ ]sync/ && $$1 !~ "/($(RACE_EXEMPT))(/|$$)" {print $$1}')" $(GOTEST) default -short -race -p 3 -parallel 4 $(ARGS)
 
 test/postgres18: ## the store and migration tests on PostgreSQL 18; needs micromamba
 	PACKAGES="./broker/store ./migrations ./internal/pg" scripts/with-postgres.sh 18 $(GOTEST) default -p 3 -parallel 4 $(ARGS)
