@@ -37,5 +37,5 @@ type PushResult struct {
 	Error         string     // only for Failed
 	Code          Code       // only for Failed
 	Outcome       Outcome    // only for Failed: unknown when it may have been stored all the same
-	DedupUntil    DedupUntil // repeats that of the item
+	DedupUntil    DedupUntil // repeats that of the item, as the OpenAPI document of 0.11.0 shows
 }

@@ -165,7 +165,7 @@ export interface LockResult {
 }
 
 export interface TimerOperation {
-  op: 'schedule' | 'reschedule' | 'cancel' | 'push' | 'pushUnique';
+  op: 'schedule' | 'reschedule' | 'cancel' | 'push';
   dedupUntil?: 'started' | 'finished';
   replace?: boolean;
   queue: string;
