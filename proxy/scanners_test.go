@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"encoding/json"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -11,27 +12,30 @@ import (
 // Without a row in scanners, the gateway would forward a route's requests without their body.
 func TestEveryRouteWithARequestSchemaHasAScanner(t *testing.T) {
 	t.Parallel()
+	var document struct {
+		Paths map[string]map[string]struct{ RequestBody any }
+	}
+	served := func(r *wire.Route) bool { return r.Class != wire.ClassBlocked }
+	if err := json.Unmarshal(wire.OpenAPI(wire.OpenAPIInfo{Gateway: true, Serves: served}), &document); err != nil {
+		t.Fatal(err)
+	}
+	parameter := regexp.MustCompile(`:(\w+)`)
 	withSchema := 0
 	for i := range wire.Routes {
 		r := &wire.Routes[i]
-		if r.Class == wire.ClassBlocked {
+		if !served(r) {
 			continue
 		}
-		var document struct {
-			Paths map[string]map[string]struct{ RequestBody any }
+		operation, listed := document.Paths[parameter.ReplaceAllString(r.Pattern, "{$1}")][strings.ToLower(r.Method)]
+		if !listed {
+			t.Errorf("the OpenAPI document lacks %s", r.Name())
 		}
-		only := wire.OpenAPIInfo{Gateway: true, Serves: func(other *wire.Route) bool { return other.Op == r.Op }}
-		if err := json.Unmarshal(wire.OpenAPI(only), &document); err != nil {
-			t.Fatal(err)
+		if operation.RequestBody == nil {
+			continue
 		}
-		for _, methods := range document.Paths {
-			if methods[strings.ToLower(r.Method)].RequestBody == nil {
-				continue
-			}
-			withSchema++
-			if !usesBody(r.Op) {
-				t.Errorf("%s has a request schema: add a row to scanners in scanners.go", r.Name())
-			}
+		withSchema++
+		if !usesBody(r.Op) {
+			t.Errorf("%s has a request schema: add a row to scanners in scanners.go", r.Name())
 		}
 	}
 	if withSchema == 0 {
