@@ -281,7 +281,8 @@ func TestAdminRequests(t *testing.T) {
 				})
 				return []any{o.LeaseTime, o.TTL, o.DLQAfterMaxRetries}, err
 			},
-			"POST /api/v1/configure", `{"queue":"q","options":{"deadLetterQueue":false,"dlqAfterMaxRetries":false,"leaseTime":30,"minPopWaitTime":5,"retryLimit":0,"task":""}}`,
+			"POST /api/v1/configure", `{"queue":"q","options":{"deadLetterQueue":false,"dlqAfterMaxRetries":false,` +
+				`"leaseTime":30,"minPopWaitTime":5,"retryLimit":0,"task":""}}`,
 			`{"configured":true,"options":` + golden(t, "options").body + `}`,
 			[]any{300, 3600, true},
 		},

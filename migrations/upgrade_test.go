@@ -44,15 +44,17 @@ func TestTheSchemaIsCheckedBeforeItIsUsed(t *testing.T) {
 		sql  string
 		want string // in the text; "" is no error
 	}{
-		"as this program makes it":                {"SELECT 1", ""},
-		"no schema":                               {"DROP TABLE public.queengate_broker_version", "there is none"},
-		"a migration is missing":                  {"DELETE FROM public.queengate_broker_version WHERE version_id = (SELECT max(version_id) FROM public.queengate_broker_version)", "is needed"},
-		"a newer program was here":                {"INSERT INTO public.queengate_broker_version (version_id, is_applied) VALUES (90000, true)", ""},
-		"routines of an older generation":         {routines + "'0' WHERE name = 'broker/generation'", "generation 0"},
-		"routines from before there were any":     {"DELETE FROM public.queengate_routines WHERE name = 'broker/generation'", "generation 0"},
-		"no routines":                             {"DROP TABLE public.queengate_routines", "generation 0"},
-		"a routine differs":                       {routines + "'x' WHERE name = 'broker/routines/push.sql'", "broker/routines/push.sql differ"},
-		"a routine of a newer generation":         {routines + "CASE WHEN name LIKE '%/generation' THEN (split_part(hash, ' ', 1)::int + 1)::text ELSE 'x' END", ""},
+		"as this program makes it":            {"SELECT 1", ""},
+		"no schema":                           {"DROP TABLE public.queengate_broker_version", "there is none"},
+		"a migration is missing":              {"DELETE FROM public.queengate_broker_version WHERE version_id = (SELECT max(version_id) FROM public.queengate_broker_version)", "is needed"},
+		"a newer program was here":            {"INSERT INTO public.queengate_broker_version (version_id, is_applied) VALUES (90000, true)", ""},
+		"routines of an older generation":     {routines + "'0' WHERE name = 'broker/generation'", "generation 0"},
+		"routines from before there were any": {"DELETE FROM public.queengate_routines WHERE name = 'broker/generation'", "generation 0"},
+		"no routines":                         {"DROP TABLE public.queengate_routines", "generation 0"},
+		"a routine differs":                   {routines + "'x' WHERE name = 'broker/routines/push.sql'", "broker/routines/push.sql differ"},
+		"a routine of a newer generation": {
+			routines + "CASE WHEN name LIKE '%/generation' THEN (split_part(hash, ' ', 1)::int + 1)::text ELSE 'x' END", "",
+		},
 		"the generation is no number":             {routines + "'x' WHERE name = 'broker/generation'", "no number"},
 		"the other schema is no business of ours": {"DROP TABLE public.queengate_gateway_version", ""},
 	} {
@@ -77,7 +79,8 @@ func TestAnOlderProgramLeavesANewerSchemaAlone(t *testing.T) {
 	t.Parallel()
 	conn := connect(t, migrations.Broker)
 	exec(t, conn, `INSERT INTO public.queengate_broker_version (version_id, is_applied) VALUES (90000, true);
-UPDATE public.queengate_routines SET hash = CASE WHEN name LIKE '%/generation' THEN (split_part(hash, ' ', 1)::int + 1)::text ELSE 'newer' END;
+UPDATE public.queengate_routines
+SET hash = CASE WHEN name LIKE '%/generation' THEN (split_part(hash, ' ', 1)::int + 1)::text ELSE 'newer' END;
 CREATE OR REPLACE FUNCTION queen.safe_time(OUT at timestamptz, OUT degraded boolean) LANGUAGE sql AS 'SELECT NULL::timestamptz, true'`)
 	state := func() (out string) {
 		if err := conn.QueryRow(t.Context(), `SELECT (SELECT string_agg(name || hash, ' ' ORDER BY name) FROM public.queengate_routines)

@@ -361,7 +361,8 @@ func (f *fixture) steps() []step {
 		},
 		{
 			"an issuer's other rules",
-			`SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queengate"', '[]', 'https://keys.example/k', '{RS256,ES256,EdDSA}', NULL)`,
+			`SELECT queengate.put_issuer($1, 'ci', 'https://ci.example', '"queengate"', '[]',
+				'https://keys.example/k', '{RS256,ES256,EdDSA}', NULL)`,
 			[]any{f.tenant},
 			func(s *Snapshot) bool {
 				i := s.Issuer(f.tenant, "https://ci.example")

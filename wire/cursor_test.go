@@ -58,7 +58,8 @@ func TestScanSubscription(t *testing.T) {
 			t.Errorf("%s: %v, want %s", body, err, want)
 		}
 	}
-	if at, err := noWarnings.ScanSubscription([]byte(`{"subscriptionTimestamp":"2026-09-01T12:00:00Z","x":{}}`)); err != nil || at.Hour() != 12 {
+	const subscription = `{"subscriptionTimestamp":"2026-09-01T12:00:00Z","x":{}}`
+	if at, err := noWarnings.ScanSubscription([]byte(subscription)); err != nil || at.Hour() != 12 {
 		t.Error(at, err)
 	}
 }

@@ -126,38 +126,68 @@ func ackTable() []ackCase {
 		{name: "without a lease id a signal acts on an expired batch", out: 4, expired: true, lease: "none", say: "f0", want: "ok", committed: -1, charged: 1, attempts: "kept"},
 
 		// The next claim.
-		{name: "a complete batch is not delivered again", out: 5, say: "c0 c1 c2 c3 c4", want: "ok ok ok ok ok", committed: 4, ended: true,
-			next: "5 [1 1 1 1 1]"},
-		{name: "a batch that its last message completed is not delivered again", out: 5, say: "c4", want: "ok", committed: 4, ended: true,
-			next: "5 [1 1 1 1 1]"},
-		{name: "a batch completed without a lease id is not delivered again", out: 5, lease: "none", say: "c0 c1 c2 c3 c4",
-			want: "ok ok ok ok ok", committed: 4, ended: true, next: "5 [1 1 1 1 1]"},
-		{name: "nothing is delivered after a partial ack", out: 5, say: "c0 c1", want: "ok ok", committed: 1, held: true, attempts: "moved",
-			next: "leased"},
-		{name: "nothing is delivered after an ack with another lease id", out: 5, lease: "other", say: "c0", want: "invalid", committed: -1,
-			held: true, attempts: "unchanged", next: "leased"},
-		{name: "retry counts a delivery", out: 5, say: "r0", want: "ok", committed: -1, ended: true, attempts: "kept",
-			next: "0 [2 2 2 2 2 1 1 1 1 1]"},
-		{name: "failed counts a delivery", out: 5, say: "f0", want: "ok", committed: -1, ended: true, charged: 1, attempts: "kept",
-			next: "0 [2 2 2 2 2 1 1 1 1 1]"},
-		{name: "the redelivery starts at the failed message", out: 5, say: "c0 f1", want: "ok ok", committed: 0, ended: true, charged: 1,
-			attempts: "kept", next: "1 [2 2 2 2 1 1 1 1 1]"},
-		{name: "completions above a failure are delivered again", out: 5, say: "c0 f1 c2 c3 c4", want: "ok ok ok ok ok", committed: 0,
-			ended: true, charged: 1, attempts: "kept", next: "1 [2 2 2 2 1 1 1 1 1]"},
-		{name: "a dlq above a failure is delivered again", out: 5, say: "f2 d3", want: "ok ok", committed: -1, ended: true, charged: 1,
-			attempts: "kept", next: "0 [2 2 2 2 2 1 1 1 1 1]"},
-		{name: "the redelivery starts behind a dlq", out: 5, say: "c0 d1", want: "ok dlq", committed: 1, ended: true, filed: 1,
-			next: "2 [2 2 2 1 1 1 1 1]"},
-		{name: "the redelivery starts behind an exhausted message", out: 5, limit: -1, say: "f0", want: "dlq", committed: 0, ended: true,
-			next: "1 [2 2 2 2 1 1 1 1 1]"},
-		{name: "the redelivery starts behind a dropped message", out: 5, limit: -1, flagsOff: true, say: "f0", want: "ok", committed: 0,
-			ended: true, next: "1 [2 2 2 2 1 1 1 1 1]"},
+		{
+			name: "a complete batch is not delivered again", out: 5, say: "c0 c1 c2 c3 c4", want: "ok ok ok ok ok", committed: 4, ended: true,
+			next: "5 [1 1 1 1 1]",
+		},
+		{
+			name: "a batch that its last message completed is not delivered again", out: 5, say: "c4", want: "ok", committed: 4, ended: true,
+			next: "5 [1 1 1 1 1]",
+		},
+		{
+			name: "a batch completed without a lease id is not delivered again", out: 5, lease: "none", say: "c0 c1 c2 c3 c4",
+			want: "ok ok ok ok ok", committed: 4, ended: true, next: "5 [1 1 1 1 1]",
+		},
+		{
+			name: "nothing is delivered after a partial ack", out: 5, say: "c0 c1", want: "ok ok", committed: 1, held: true, attempts: "moved",
+			next: "leased",
+		},
+		{
+			name: "nothing is delivered after an ack with another lease id", out: 5, lease: "other", say: "c0", want: "invalid", committed: -1,
+			held: true, attempts: "unchanged", next: "leased",
+		},
+		{
+			name: "retry counts a delivery", out: 5, say: "r0", want: "ok", committed: -1, ended: true, attempts: "kept",
+			next: "0 [2 2 2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "failed counts a delivery", out: 5, say: "f0", want: "ok", committed: -1, ended: true, charged: 1, attempts: "kept",
+			next: "0 [2 2 2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "the redelivery starts at the failed message", out: 5, say: "c0 f1", want: "ok ok", committed: 0, ended: true, charged: 1,
+			attempts: "kept", next: "1 [2 2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "completions above a failure are delivered again", out: 5, say: "c0 f1 c2 c3 c4", want: "ok ok ok ok ok", committed: 0,
+			ended: true, charged: 1, attempts: "kept", next: "1 [2 2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "a dlq above a failure is delivered again", out: 5, say: "f2 d3", want: "ok ok", committed: -1, ended: true, charged: 1,
+			attempts: "kept", next: "0 [2 2 2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "the redelivery starts behind a dlq", out: 5, say: "c0 d1", want: "ok dlq", committed: 1, ended: true, filed: 1,
+			next: "2 [2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "the redelivery starts behind an exhausted message", out: 5, limit: -1, say: "f0", want: "dlq", committed: 0, ended: true,
+			next: "1 [2 2 2 2 1 1 1 1 1]",
+		},
+		{
+			name: "the redelivery starts behind a dropped message", out: 5, limit: -1, flagsOff: true, say: "f0", want: "ok", committed: 0,
+			ended: true, next: "1 [2 2 2 2 1 1 1 1 1]",
+		},
 
 		// Nothing is out.
-		{name: "completed after an auto ack is a noop", autoAck: true, lease: "none", say: "c0", want: "noop", committed: 4,
-			attempts: "unchanged", next: "5 [1 1 1 1 1]"},
-		{name: "failed after an auto ack came too late", autoAck: true, lease: "none", say: "f0", want: "already", committed: 4,
-			attempts: "unchanged", next: "5 [1 1 1 1 1]"},
+		{
+			name: "completed after an auto ack is a noop", autoAck: true, lease: "none", say: "c0", want: "noop", committed: 4,
+			attempts: "unchanged", next: "5 [1 1 1 1 1]",
+		},
+		{
+			name: "failed after an auto ack came too late", autoAck: true, lease: "none", say: "f0", want: "already", committed: 4,
+			attempts: "unchanged", next: "5 [1 1 1 1 1]",
+		},
 		{name: "completed without a batch moves the cursor past what was never delivered", lease: "none", say: "c6", want: "ok", committed: 6, attempts: "unchanged"},
 		{name: "failed without a batch does nothing", lease: "none", say: "f2", want: "ok", committed: -1, attempts: "unchanged"},
 		{name: "dlq without a batch does nothing", lease: "none", say: "d2", want: "ok", committed: -1, attempts: "unchanged"},

@@ -224,7 +224,8 @@ func (t *transferStep) describe(ctx context.Context) error {
 	t.out.Broker = &movewire.Broker{Schema: fmt.Sprintf("%.8x", digest.Sum(nil))}
 	if t.in.Number == 1 {
 		size := new(movewire.Size)
-		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain, &size.IdleRows); err != nil {
+		row := t.tx.QueryRow(ctx, transferSize, t.tenant)
+		if err := row.Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain, &size.IdleRows); err != nil {
 			return err
 		}
 		t.out.Size = size

@@ -45,5 +45,7 @@ func TestAChangeSelectsTheTestsOfItsAreas(t *testing.T) {
 			t.Errorf("a change of %s ran %q, want %q", change, got, want)
 		}
 	}
-	s.shell("git clean -qfd; ! SINCE=HEAD scripts/test-changed.sh && ! SINCE=unknown scripts/test-changed.sh && ! AREAS=unknown scripts/test-changed.sh")
+	for _, mistake := range []string{"SINCE=HEAD", "SINCE=unknown", "AREAS=unknown"} {
+		s.shell("git clean -qfd; ! " + mistake + " scripts/test-changed.sh")
+	}
 }

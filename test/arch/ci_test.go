@@ -100,7 +100,8 @@ func TestProgressFillsASilence(t *testing.T) {
 	t.Parallel()
 	// The command stays silent, in the middle of a line, until the script has reported on it.
 	out := shellInCheckout(t, `log=`+t.TempDir()+`/log
-		PROGRESS_SECONDS=0.1 scripts/progress.sh compiling sh -c "printf DO; until grep -q Still $log; do sleep 0.05; done; echo NE >&2; exit 3" >$log
+		export PROGRESS_SECONDS=0.1
+		scripts/progress.sh compiling sh -c "printf DO; until grep -q Still $log; do sleep 0.05; done; echo NE >&2; exit 3" >$log
 		echo "status $?"; cat $log`)
 	if !regexp.MustCompile(`^status 3\n(Still compiling \(\d+ s\)\n)+DONE\n`).MatchString(out) {
 		t.Errorf("got %q", out)

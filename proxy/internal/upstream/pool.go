@@ -126,7 +126,6 @@ type Config struct {
 	ProbeInterval  time.Duration
 	SlowStart      time.Duration // ramp-up time of a recovered broker; disabled unless positive
 	Multiplex      bool          // share one connection per broker among small requests
-
 }
 
 // Pools holds one Pool per cell and probes their brokers. Set its exported fields before first use; it is then safe for
