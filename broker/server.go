@@ -65,7 +65,7 @@ func (b *Broker) initServer() {
 // true. Streams are served like any other connection, so each of their requests is authenticated.
 func (b *Broker) offerMultiplexing(ctx *fasthttp.RequestCtx) (upgraded bool) {
 	c, ok := netconn.From(ctx.Conn())
-	if !ok || !b.cfg.Tenancy || b.draining.Load() || multiplex.IsStream(c) {
+	if !ok || !b.cfg.Tenancy || b.draining.Load() || multiplex.IsStream(c) || netconn.PipeOf(c) != nil {
 		return false
 	}
 	ctx.Response.Header.Set(fasthttp.HeaderUpgrade, multiplex.Protocol)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"net/netip"
 	"runtime/debug"
 	"slices"
@@ -69,6 +70,10 @@ type Config struct {
 	// Brokers overrides the broker addresses of a cell, by slug: http://host:port, dns+http://host:port for all
 	// addresses of a name, or unix:/path for a socket of this machine.
 	Brokers map[string][]string
+
+	// InProcess connects to brokers in this process without the network. Its keys are their addresses: host:port, or the
+	// path of a socket.
+	InProcess map[string]func() (net.Conn, error)
 
 	// Multiplex sends small pushes and acks over one connection per broker, which saves system calls at both ends.
 	Multiplex bool

@@ -64,6 +64,7 @@ type brokerOptions struct {
 	keys     map[string]ed25519.PublicKey // of the gateways, by key id
 	database *queueDatabase
 	socket   net.Listener // optional
+	pipes    net.Listener // optional; for the gateway in this process
 	mesh     broker.Mesh  // optional
 
 	databaseReached bool
@@ -100,7 +101,7 @@ func (p *process) addBroker(ctx context.Context, o brokerOptions) error {
 	}
 	p.onClose(closeSpool)
 	b, err := cell.NewBroker(o.log, o.database.Pool, o.database.Watch, broker.Deps{
-		Registry: p.metrics, Listener: ln, Socket: o.socket, Mesh: o.mesh, Spool: spool, Tracer: tracer,
+		Registry: p.metrics, Listener: ln, Socket: o.socket, InProcess: o.pipes, Mesh: o.mesh, Spool: spool, Tracer: tracer,
 		Dashboard: dashboard.BrokerHandler(), Identity: o.database.identity,
 	}, cfg, store.LeaseAsyncCommit(c.LeaseAsync))
 	if err != nil {

@@ -15,7 +15,7 @@ func TestALimitOfOpenFilesIsHeldAgainstWhatIsPromised(t *testing.T) {
 		"the usual 1024":     {1024, 50_000, "x = 50000 wants 100512: raise the limit (LimitNOFILE, ulimit -n), or lower the setting to 256"},
 		"not even our needs": {100, 16, "x = 16 wants 544: raise the limit (LimitNOFILE, ulimit -n), or lower the setting to 0"},
 	} {
-		if got := shortOfDescriptors(c.limit, "x", c.clients, gatewayDescriptors); got != c.want {
+		if got := shortOfDescriptors(c.limit, "x", c.clients); got != c.want {
 			t.Errorf("%s: %q, want %q", rule, got, c.want)
 		}
 	}

@@ -42,7 +42,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	}
 	defer flush()
 	addProcessors()
-	checkDescriptors(log, slog.LevelWarn, "gateway.max_conns", c.Gateway.MaxConns, gatewayDescriptors)
+	checkDescriptors(log, slog.LevelWarn, "gateway.max_conns", c.Gateway.MaxConns)
 	p := newProcess(log, c)
 	defer func() { ended = errors.Join(ended, p.close()) }()
 
@@ -80,6 +80,9 @@ type gatewayOptions struct {
 	certificates *tls.Sources
 	pool         *pgxpool.Pool // of the control database
 	dir          *datadir.Dir  // keeps unsaved usage and audit events, and the number of gateways; optional
+
+	// inProcess connects to the broker in this process, by its address; optional.
+	inProcess map[string]func() (net.Conn, error)
 
 	// cacheControlData also keeps plans, keys and certificates in dir, for a start without the control database.
 	// `up` cannot start without it anyway.
@@ -162,7 +165,7 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 func (g *gateway) presenceOptions() presence.Options {
 	return presence.Options{
 		Log: g.log.With("part", "presence"), Tracker: &g.lineage, Pool: g.options.pool, Snapshot: g.cache.Snapshot,
-		Key: g.options.key, Brokers: g.brokers,
+		Key: g.options.key, Brokers: g.brokers, InProcess: g.options.inProcess,
 	}
 }
 
@@ -209,7 +212,7 @@ func (g *gateway) newProxy() error {
 	if err := errors.Join(cfgErr, fleetErr, verifierErr); err != nil {
 		return usageError{err}
 	}
-	cfg.CellKey, g.trustedProxies = o.key, cfg.TrustedProxies
+	cfg.CellKey, cfg.InProcess, g.trustedProxies = o.key, o.inProcess, cfg.TrustedProxies
 	tracer, err := g.addTracer("gateway")
 	if err != nil {
 		return err

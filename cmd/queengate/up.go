@@ -22,6 +22,7 @@ import (
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
 	"github.com/queengate/queengate/internal/wait"
@@ -69,7 +70,7 @@ func runUp(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	defer closeLog()
-	checkDescriptors(log, slog.LevelInfo, "gateway.max_conns", c.Gateway.MaxConns, upDescriptors) // no warning on a development machine
+	checkDescriptors(log, slog.LevelInfo, "gateway.max_conns", c.Gateway.MaxConns) // no warning on a development machine
 	u := &up{process: newProcess(log, c), dir: dir}
 	defer func() { ended = errors.Join(ended, u.close()) }()
 	if u.creds, err = readCredentials(dir); err != nil {
@@ -142,16 +143,26 @@ func (u *up) addComponents(ctx context.Context) error {
 		return err
 	}
 	public := key.Public().(ed25519.PublicKey)
+	pipes := netconn.NewPipeListener()
 	err = u.addBroker(ctx, brokerOptions{
 		log: u.log.With("part", "broker"), keys: map[string]ed25519.PublicKey{wire.KeyID(public): public}, database: queues,
-		socket: u.socket, databaseReached: true,
+		socket: u.socket, pipes: pipes, databaseReached: true,
 	})
 	if err != nil {
 		return err
 	}
 	return u.addGateway(ctx, gatewayOptions{
 		log: u.log.With("part", "gateway"), key: key, certificates: certificates, pool: control, dir: u.dir,
+		inProcess: map[string]func() (net.Conn, error){u.brokerAddress(): pipes.Dial},
 	})
+}
+
+// brokerAddress is the address by which the gateway knows the broker.
+func (u *up) brokerAddress() string {
+	if u.socket != nil {
+		return u.socket.Addr().String()
+	}
+	return strings.TrimPrefix(u.url("http", "broker.addr"), "http://")
 }
 
 // prepareControlDatabase migrates the control database, and creates the operator and the demo tenant.
@@ -210,7 +221,7 @@ func (u *up) openPorts(ctx context.Context) error {
 	return errors.Join(append(errs, u.listenSocket(ctx))...)
 }
 
-// listenSocket opens the broker's socket, and makes it the cell's address for the gateway. If the
+// listenSocket opens the broker's socket, which moves and other processes use, and makes it the cell's address. If the
 // default path is too long, or contains a list separator, the address stays on loopback TCP.
 func (u *up) listenSocket(ctx context.Context) error {
 	c := u.config

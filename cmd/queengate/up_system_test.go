@@ -248,6 +248,9 @@ func TestTheGatewayKnowsTheBrokerByItsSocket(t *testing.T) {
 		if status, body := in.do(t, http.DefaultClient, "GET", in.Credentials.GatewayURL+"/api/v1/resources/queues", "", ""); status != 200 {
 			t.Errorf("got %d %s, want 200", status, body)
 		}
+		if sockets, err := os.ReadFile("/proc/net/unix"); err == nil && strings.Count(string(sockets), filepath.Join(run.data, "broker.sock")) > 1 {
+			t.Error("the gateway has connected to the socket, although the broker is in its process")
+		}
 		in.Kill()
 	}
 }

@@ -237,12 +237,12 @@ func TestDetachRefusesUnsuitableRequests(t *testing.T) {
 
 func TestAConnectionIsDetachedEvenIfItsResponseCannotBeSent(t *testing.T) {
 	t.Parallel()
-	client, served := watchablePair(t)
+	client, served := newPipe()
 	gone := make(chan struct{})
 	server := &fasthttp.Server{Handler: func(ctx *fasthttp.RequestCtx) {
 		client.Close()
 		if !DetachAfterResponse(ctx, func(d *Detached) { d.Watch(false, func() { close(gone) }) }) {
-			t.Error("the connection cannot be detached")
+			t.Error("a pipe cannot be detached")
 		}
 	}}
 	send(t, client, "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n{}")

@@ -20,4 +20,6 @@
 //   - [Conn.Linger]: closing a socket with unread input sends a reset, which can destroy the response.
 //
 // Detach and Linger cost nothing until a handler calls them.
+//
+// A [Pipe] replaces the socket between a gateway and a broker in the same process.
 package netconn

@@ -14,27 +14,6 @@ type HangUpFunc func()
 // OnHangUp implements HangUpHandler.
 func (f HangUpFunc) OnHangUp() { f() }
 
-// watchablePair returns both ends of a Unix socket. Unlike on TCP, one end sees the other's close as soon as that returns.
-func watchablePair(t testing.TB) (client, served *net.UnixConn) {
-	t.Helper()
-	if !watchersSupported {
-		t.Skip("no watchers on this system")
-	}
-	ln, err := net.ListenUnix("unix", &net.UnixAddr{}) // the kernel chooses a name
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	if client, err = net.DialUnix("unix", nil, ln.Addr().(*net.UnixAddr)); err == nil {
-		served, err = ln.AcceptUnix()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { client.Close(); served.Close() })
-	return client, served
-}
-
 // awaitSweep waits until the request has taken WatchAfter.
 func awaitSweep(t *testing.T, h *HangUp) {
 	t.Helper()
@@ -47,7 +26,7 @@ func awaitSweep(t *testing.T, h *HangUp) {
 
 func TestACloseRightAfterTheRequestIsAHalfClose(t *testing.T) {
 	t.Parallel()
-	client, served := watchablePair(t)
+	served, client := newPipe()
 	_ = client.CloseWrite()
 	var h HangUp
 	h.Begin(served, true)
@@ -129,7 +108,7 @@ func awaitWatchers(t *testing.T) {
 func TestAHangUpAffectsOnlyItsOwnRequest(t *testing.T) {
 	t.Parallel()
 	var h HangUp
-	client, served := watchablePair(t)
+	served, client := newPipe()
 	h.Begin(served, true)
 	awaitSweep(t, &h)
 	h.End()
@@ -140,7 +119,7 @@ func TestAHangUpAffectsOnlyItsOwnRequest(t *testing.T) {
 	h.Begin(served, false)
 	await(t, h.Done())
 	h.End()
-	_, open := watchablePair(t)
+	open, _ := newPipe()
 	h.Begin(open, false)
 	defer h.End()
 	select {
@@ -159,7 +138,7 @@ func quickRequest(h *HangUp, c net.Conn, handler HangUpHandler) {
 
 func TestAQuickRequestAllocatesNothing(t *testing.T) {
 	var h HangUp
-	_, served := watchablePair(t)
+	served, _ := newPipe()
 	if n := testing.AllocsPerRun(1000, func() { quickRequest(&h, served, HangUpFunc(func() {})) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -168,7 +147,7 @@ func TestAQuickRequestAllocatesNothing(t *testing.T) {
 // BenchmarkHangUp measures what a request pays that ends before it is watched.
 func BenchmarkHangUp(b *testing.B) {
 	var h HangUp
-	_, served := watchablePair(b)
+	served, _ := newPipe()
 	b.ReportAllocs()
 	for b.Loop() {
 		quickRequest(&h, served, HangUpFunc(func() {}))

@@ -8,7 +8,7 @@ import (
 
 // Watcher waits for one event on a connection without reading from it. See WatchSocket.
 type Watcher struct {
-	id uint64 // identifies it in epoll events; 0 on a stream
+	id uint64 // identifies it in epoll events; 0 on a Pipe
 
 	mu     sync.Mutex // held while notify runs
 	notify func()     // nil once called or stopped
@@ -18,10 +18,14 @@ type Watcher struct {
 // input, it also fires when there is something to read; bytes buffered by a wrapper such as TLS do not count. notify must
 // not block or call a Watcher's methods. No watcher has a goroutine of its own, so a quiet connection costs about 200 bytes.
 //
-// A connection has at most one Watcher at a time. Call Stop before reusing c. ok is false unless c is a socket on a
+// A connection has at most one Watcher at a time. Call Stop before reusing c. ok is false unless c is a Pipe, a socket on a
 // system with epoll, or a stream of package multiplex. The input of a stream cannot be watched.
 func WatchSocket(c net.Conn, input bool, notify func()) (s *Watcher, ok bool) {
 	s = &Watcher{notify: notify}
+	if p := PipeOf(c); p != nil {
+		p.watch(s, input)
+		return s, true
+	}
 	if st, ok := unwrap[stream](c); ok && !input {
 		st.OnHangUp(s.Fire)
 		return s, true
@@ -36,7 +40,7 @@ type stream interface{ OnHangUp(notify func()) }
 // watchable reports whether WatchSocket can work on c, also for input.
 func watchable(c net.Conn) bool {
 	_, socket := unwrap[syscall.Conn](c)
-	return socket && watchersSupported
+	return socket && watchersSupported || PipeOf(c) != nil
 }
 
 // Fire calls notify as if an event had happened. Code that closes a watched socket must call it, because epoll drops
@@ -61,10 +65,14 @@ func (s *Watcher) Stop() {
 }
 
 // HungUp reports whether the peer has closed the connection or its writing side, even if unread bytes precede the close.
-// It unwraps TLS and other wrappers, reads nothing and does not block. It returns false unless c is a socket on Linux.
+// It unwraps TLS and other wrappers, reads nothing and does not block. It returns false unless c is a Pipe, or a socket on
+// Linux.
 //
 // A close cannot be seen while the peer has more left to send than the receive buffer holds.
 func HungUp(c net.Conn) bool {
+	if p := PipeOf(c); p != nil {
+		return p.hungUp()
+	}
 	sc, ok := unwrap[syscall.Conn](c)
 	return ok && socketHungUp(sc)
 }

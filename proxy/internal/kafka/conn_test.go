@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -30,6 +29,7 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
@@ -303,22 +303,14 @@ func TestRequestsWaitOutAnOutage(t *testing.T) {
 // connect gives the session a connection, and returns the client's end.
 func (s *scripted) connect(t *testing.T) net.Conn {
 	t.Helper()
-	if runtime.GOOS != "linux" {
-		t.Skip("hang-ups are seen only on Linux")
-	}
-	ln, err := net.Listen("unix", "") // the kernel chooses a name
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	client, err := net.Dial("unix", ln.Addr().String())
+	ln := netconn.NewPipeListener()
+	client, err := ln.Dial()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if s.Conn, err = ln.Accept(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { s.Conn.Close() })
 	return client
 }
 

@@ -21,6 +21,7 @@ import (
 type dialer struct {
 	connectTimeout time.Duration
 	maxIdle        int
+	inProcess      map[string]func() (net.Conn, error) // by address
 }
 
 // conn is a connection to a broker, used by one request at a time.
@@ -30,6 +31,7 @@ type conn struct {
 	br        *bufio.Reader     // nil while the connection is parked
 	raw       syscall.RawConn   // nil when the system offers none
 	stream    *multiplex.Stream // nil unless it is multiplexed
+	pipe      *netconn.Pipe     // nil unless the broker is in this process
 	idleSince time.Time
 
 	peek  func(fd uintptr) bool // c.peekSocket, bound once to avoid an allocation
@@ -218,6 +220,9 @@ func (c *conn) reusable(now time.Time) bool {
 	if c.stream != nil {
 		return c.stream.Reusable(now)
 	}
+	if c.pipe != nil {
+		return c.pipe.Quiet()
+	}
 	if idle < skipCheckWithin || c.raw == nil {
 		return true
 	}
@@ -242,7 +247,7 @@ func (d *dialer) conn(conns *connPool, address string, call *Call, now, deadline
 		return nil, err
 	}
 	nc = netconn.WithLazyDeadlines(nc)
-	c := &conn{Conn: nc, pool: conns, index: -1}
+	c := &conn{Conn: nc, pipe: netconn.PipeOf(nc), pool: conns, index: -1}
 	c.peek = c.peekSocket
 	c.acquireReader()
 	if sc, ok := nc.(syscall.Conn); ok {
@@ -260,6 +265,9 @@ const backlogPause = 2 * time.Millisecond
 
 // dial connects to a broker.
 func (d *dialer) dial(address string, deadline time.Time) (net.Conn, error) {
+	if dial := d.inProcess[address]; dial != nil {
+		return dial()
+	}
 	dialer := dnscache.Dialer{Deadline: deadline}
 	if !isSocket(address) {
 		return dialer.DialContext(context.Background(), "tcp", address)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -126,6 +127,8 @@ type Config struct {
 	ProbeInterval  time.Duration
 	SlowStart      time.Duration // ramp-up time of a recovered broker; disabled unless positive
 	Multiplex      bool          // share one connection per broker among small requests
+
+	InProcess map[string]func() (net.Conn, error) // replaces the network for these broker addresses
 }
 
 // Pools holds one Pool per cell and probes their brokers. Set its exported fields before first use; it is then safe for
@@ -155,7 +158,7 @@ type Pools struct {
 
 // NewPools returns an empty set of pools. Call Close to stop their probes.
 func NewPools(log *slog.Logger, c Config, t *Tokens) *Pools {
-	d := &dialer{connectTimeout: c.ConnectTimeout, maxIdle: c.MaxIdleConns}
+	d := &dialer{connectTimeout: c.ConnectTimeout, maxIdle: c.MaxIdleConns, inProcess: c.InProcess}
 	ps := &Pools{
 		log: log, dialer: d, tokens: t, override: map[string]string{}, interval: c.ProbeInterval, slowStart: max(c.SlowStart, 0), multiplex: c.Multiplex,
 		lookup: dnscache.LookupHost, OnBrokerLost: func(string) {}, byCell: map[string]*Pool{},
