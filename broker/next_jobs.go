@@ -49,33 +49,6 @@ func (n *nextPop) completeJobs(groups []store.AckGroup) []ackCall {
 	return acks.calls
 }
 
-// queueToShare returns the pop's queue, or nil if its claim cannot share the commit of the groups without a lookup.
-func (n *nextPop) queueToShare(groups []store.AckGroup) *store.Queue {
-	if n == nil || n.req.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
-		return nil
-	}
-	queue, readySet := n.cachedQueue(), n.waiter.Ring()
-	if queue == nil || !readySet.Prepared(queue.ID) || n.prepare(queue) != nil {
-		return nil
-	}
-	return queue
-}
-
-// onlyCompletions reports whether all acks complete known offsets, which is all that a claim can carry.
-func onlyCompletions(groups []store.AckGroup) bool {
-	return !slices.ContainsFunc(groups, func(g store.AckGroup) bool {
-		return slices.ContainsFunc(g.Items, func(it store.AckItem) bool { return it.Offset < 0 || it.Status != wire.AckCompleted })
-	})
-}
-
-// cachedPartition is lookUpPartition without the database.
-func (n *nextPop) cachedPartition() (int64, error) {
-	if known, ok := n.b.names.Partition(n.req.key.Tenant, n.req.key.Queue, n.req.partition); ok {
-		return known.ID, nil
-	}
-	return 0, errNotCached
-}
-
 // jobAcksOf returns nil unless each group ends a lease that this broker has granted on the pop's queue and consumer group.
 func (n *nextPop) jobAcksOf(groups []store.AckGroup) *jobAcks {
 	a := &jobAcks{make([]store.Completion, len(groups)), make([]int64, len(groups)), make([]ackCall, len(groups))}

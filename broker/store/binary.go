@@ -140,7 +140,8 @@ func (s *Store) run(ctx context.Context, h *hot, c *call, each func(row [][]byte
 		return err
 	}
 	defer conn.Release()
-	return s.runLimited(ctx, conn.Conn(), execution{h, c, each})
+	_, err = s.runLimited(ctx, conn.Conn(), execution{h, c, each})
+	return err
 }
 
 // runOn is run on a session that the caller holds, under the session's lock timeout.

@@ -98,5 +98,6 @@ func (s *Store) seedOn(ctx context.Context, conn *pgx.Conn, partitions []int64, 
 	defer c.release()
 	c.int8s(len(partitions), func(i int) int64 { return partitions[i] })
 	c.texts(len(groups), func(i int) string { return groups[i] })
-	return s.runLimited(ctx, conn, execution{seedCall, c, func([][]byte) {}})
+	_, err := s.runLimited(ctx, conn, execution{seedCall, c, func([][]byte) {}})
+	return err
 }

@@ -59,20 +59,23 @@ func (s *Store) lockTimeout(ctx context.Context) time.Duration {
 	return max(timeout, wait.Timeout)
 }
 
-// runLimited is runOn under the lock timeout of ctx, which it sets in the same round trip. A read waits for no row and needs
-// no timeout.
-func (s *Store) runLimited(ctx context.Context, conn *pgx.Conn, e execution) error {
-	timeout := s.lockTimeout(ctx)
-	if e.setsLockTimeout {
-		e.call.int8(timeout.Milliseconds())
-	} else if timeout > 0 && e.commits {
+// runLimited is commitTogether under the lock timeout of ctx, which it sets in the same round trip. A single statement runs as in
+// runOn, and may be a read, which waits for no row and needs no timeout.
+func (s *Store) runLimited(ctx context.Context, conn *pgx.Conn, all ...execution) (completed int, err error) {
+	first, timeout := all[0], s.lockTimeout(ctx)
+	if first.setsLockTimeout {
+		first.call.int8(timeout.Milliseconds())
+	} else if timeout > 0 && first.commits {
 		setting := newCall()
 		defer setting.release()
 		setting.int8(timeout.Milliseconds())
-		_, err := commitTogether(conn, execution{setLockTimeoutCall, setting, func([][]byte) {}}, e)
-		return err
+		completed, err = commitTogether(conn, append([]execution{{setLockTimeoutCall, setting, func([][]byte) {}}}, all...)...)
+		return max(completed-1, 0), err
 	}
-	return runOn(ctx, conn, e.hot, e.call, e.each)
+	if len(all) == 1 {
+		return 0, runOn(ctx, conn, first.hot, first.call, first.each)
+	}
+	return commitTogether(conn, all...)
 }
 
 // callerRepeats reports whether err is a lock timeout after which the caller repeats what is undecided. A call of several
