@@ -27,6 +27,7 @@ lint generate: export GOFLAGS := $(CHECK_GOFLAGS)
 
 # Compilers and linters run faster with less garbage collection.
 build lint: export GOGC ?= 400
+lint: export NODE_OPTIONS ?= --max-semi-space-size=128
 
 LIST_TARGETS := awk -F ':.*\#\# ' '/^[a-z0-9\/-]+:.*\#\# /{printf "  %-17s %s\n", $$1, $$2}'
 
@@ -113,16 +114,16 @@ dist: dashboard manual sdk-packages ## write archives, Debian and SDK packages a
 
 # The HTTP contract and logins, the gateway, and the broker with its store.
 QUICK_PACKAGES := ./test/e2e/... ./plans ./proxy ./proxy/auth ./proxy/login ./quota ./tls ./broker ./broker/store ./migrations
+SHORT := -short
 
 # A test's build tag decides its group; see docs/testing.md. Many tests wait for leases, so more run at once than there are cores.
 test: ## the quick tests of the gateway and the broker, which need only Go, PostgreSQL and Redis; ARGS passes flags to go test
 	@$(PROGRESS) "installing PostgreSQL and Redis" scripts/need.sh postgres redis
-	@echo "Compiling and running the quick tests. The first run takes several minutes; later runs reuse its results."
-	@PACKAGES="$(or $(PACKAGES),$(QUICK_PACKAGES))" $(PROGRESS) "compiling and running the tests" $(GOTEST) default -short -p 3 -parallel 4 $(ARGS)
+	@echo "Compiling and running the tests. The first run takes several minutes; later runs reuse its results."
+	@PACKAGES="$(or $(PACKAGES),$(QUICK_PACKAGES))" $(PROGRESS) "compiling and running the tests" $(GOTEST) default $(SHORT) -p 3 -parallel 4 $(ARGS)
 
 test/rest: $(if $(PACKAGES),,rel-test) ## the whole default group: all packages, with their slow tests; PACKAGES=./quota selects some
-	@scripts/need.sh postgres redis
-	$(GOTEST) default -p 3 -parallel 4 $(ARGS)
+	@$(MAKE) --no-print-directory test PACKAGES="$(or $(PACKAGES),./...)" SHORT=
 
 test/changed: ## the system tests of the areas that have changed; SINCE=COMMIT or AREAS="kafka sdk" selects others
 	@scripts/test-changed.sh

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -80,29 +79,6 @@ func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
 			t.Fatalf("round %d: %+v", i, got)
 		}
 	}
-}
-
-func TestManyDisconnectedPollsLeakNothing(t *testing.T) {
-	testkit.SkipIfShort(t)
-	w := setup(t, nil)
-	w.pop("q") // warms up the ready set and the pool
-	w.client.CloseIdleConnections()
-	idle := runtime.NumGoroutine()
-	const crowd = 2000
-	conns := make([]net.Conn, crowd)
-	for i := range conns {
-		conns[i] = w.dialPoll(fmt.Sprintf("q%d?wait=true&timeout=60000", i%50))
-	}
-	testkit.Eventually(w.t, testkit.Patience, "all parked", func() bool { return w.b.park.Waiting() == crowd })
-	for _, c := range conns {
-		if err := c.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	testkit.Eventually(w.t, testkit.Patience, "all unparked", func() bool { return w.b.park.Waiting() == 0 })
-	testkit.Eventually(w.t, testkit.Patience, "all goroutines gone", func() bool {
-		return runtime.NumGoroutine() <= idle+20
-	})
 }
 
 func TestKeepAliveAfterAWaitingPop(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build system
+
 package broker
 
 import (
@@ -11,7 +13,6 @@ import (
 )
 
 func TestListsThatDoNotFitInMemoryArriveWhole(t *testing.T) {
-	testkit.SkipIfShort(t)
 	t.Parallel()
 	w := setup(t, nil)
 	const partitions = 4000 // with their long names, more than 1 MiB in each list

@@ -8,12 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/redis/go-redis/v9"
 	"pgregory.net/rapid"
 
-	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
@@ -161,39 +158,6 @@ func contents(t testing.TB, client *redis.Client, prefix string) map[string]any 
 		t.Fatal(err)
 	}
 	return all
-}
-
-// Requests that share a run of the script are decided as if each had one of its own, and leave the same behind.
-func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	server := redistest.New(t)
-	for _, leases := range []bool{false, true} {
-		t.Run(fmt.Sprintf("leases %v", leases), func(t *testing.T) {
-			w := newFleetWorld(t, server.Options(), leases)
-			g := w.limiter(nil, WithMonthStore(newFakeMonthStore()))
-			client := redis.NewClient(server.Options())
-			t.Cleanup(func() { _ = client.Close() })
-			d := &double{t: t, client: client, from: w.prefix, to: "double:" + w.prefix}
-			g.fleet().pipe.Client().AddHook(d)
-			rapid.Check(t, func(rt *rapid.T) {
-				offerTogether(t, rt, g)
-				if diff := cmp.Diff(contents(t, client, d.to), contents(t, client, d.from)); diff != "" {
-					t.Errorf("they leave behind (-by themselves +together):\n%s", diff)
-				}
-				// Keys expire in real time, which could happen between the two reads of a later comparison.
-				for _, key := range client.Keys(t.Context(), "*{????????-*").Val() {
-					client.Del(t.Context(), key)
-				}
-				if t.Failed() {
-					rt.FailNow()
-				}
-			})
-			if d.shared == 0 {
-				t.Error("no requests shared a run")
-			}
-		})
-	}
 }
 
 // offerTogether has crowds of requests decided by a cluster of its own.

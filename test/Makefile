@@ -118,14 +118,16 @@ test/race: ## the default group with the race detector
 	$(GOTEST) default -race -p 2 -parallel 4 $(ARGS)
 	cd test/reliability && ../../$(GOTEST) default -race
 
-# A package counts as concurrent if it imports sync or sync/atomic. These do, but share little memory or are test code.
-RACE_EXEMPT := broker/store|migrations|wire|cmd|test|testkit
-test/race-quick: ## the same, without slow tests, for the concurrent packages and cmd/queengate, which tests tenant isolation
+# The packages in which requests share most memory, and cmd/queengate, whose test of tenant isolation runs a gateway and a broker.
+RACE_PACKAGES := ./cmd/queengate ./proxy ./proxy/internal/... ./quota ./quota/internal/redispipe ./client
+RACE_PACKAGES += ./broker/groupcommit ./broker/park ./broker/internal/batch ./internal/fair ./internal/multiplex ./internal/netconn
+test/race-quick: ## the same for the most concurrent packages, without their slow tests
 	@scripts/need.sh postgres redis cc
-	PACKAGES="./cmd/queengate $$(go list -f '{{.ImportPath}} {{.Imports}}' ./... | awk '/[[ ]sync/ && $$1 !~ "/($(RACE_EXEMPT))(/|$$)" {print $$1}')" $(GOTEST) default -short -race -p 3 -parallel 4 $(ARGS)
+	PACKAGES="$(RACE_PACKAGES)" $(GOTEST) default -short -race -p 3 -parallel 4 $(ARGS)
 
 test/postgres18: ## the store and migration tests on PostgreSQL 18; needs micromamba
 	PACKAGES="./broker/store ./migrations ./internal/pg" scripts/with-postgres.sh 18 $(GOTEST) default -p 3 -parallel 4 $(ARGS)
+	PACKAGES="./broker/store ./migrations" scripts/with-postgres.sh 18 $(GOTEST) system -p 2 -parallel 3 $(ARGS)
 
 test/smoke: test/smoke-go test/smoke-browser ## the few system tests of the gate, and the last release's public names
 
@@ -135,7 +137,7 @@ test/smoke-go: smoke-setup
 test/smoke-browser: browser-setup
 	$(NPM) test -- --grep @smoke
 
-test/system: test/system-go test/system-browser ## the tests that start their own servers or need other programs
+test/system: test/system-go test/system-browser ## the tests that start their own servers, need other programs or take much CPU time
 
 test/system-go: test-setup
 	$(GOTEST) system -p 2 -parallel 3 $(ARGS)

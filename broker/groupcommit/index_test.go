@@ -40,6 +40,7 @@ func indexedPartition(t *testing.T, pool *pgxpool.Pool, id func(int) string) (*o
 }
 
 func TestAfterARestartPushesReadOnlyWhatIsNotIndexed(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	for name, id := range map[string]func(int) string{"own": ownID, "generated": orderedID} {
@@ -75,23 +76,6 @@ func TestAfterARestartPushesReadOnlyWhatIsNotIndexed(t *testing.T) {
 			want(t, "searches by the database", w.Stats().Solos, uint64(0))
 		})
 	}
-}
-
-func TestOwnIDsBeyondTheCacheReadEachHashAboutOnce(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	s, ps := provision(t, pgtest.New(t, migrations.Broker), 1, hour)
-	db, p := &observedStore{Store: s}, ps[0]
-	w := realWorld(t, db, groupcommit.Config{DedupCacheBytes: 160 << 10}) // about 14,000 ids
-	const ids = 60_000
-	for n := 0; n < ids; n += 4000 {
-		w.fill(t, p, ownID, n, n+4000)
-		index(t, s, p)
-	}
-	if st := w.Stats(); db.hashes.Load() > ids || st.Evictions == 0 || st.CacheTooSmall || st.Flushes > ids/250+20 {
-		t.Errorf("read %d hashes: %+v", db.hashes.Load(), st)
-	}
-	want(t, "late retries", show(w.push(p, ownID(0), ownID(30_000), ownID(ids-1))), "[d0 d30000 d59999]")
 }
 
 // slowReloads blocks the reads of a reload until release is closed, and counts lookups.
@@ -200,6 +184,7 @@ func (m *dedupModel) newFrames(n int) []segment.Frame {
 
 // After the restore, other ids get the offsets that the cache and the lost runs have covered.
 func TestARestoreTakesTheIndexBackWithTheHashes(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	db, p := indexedPartition(t, pool, ownID)

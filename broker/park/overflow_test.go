@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 const backlog = 3 * maxEntries
@@ -16,6 +18,7 @@ func markBacklog(reg *Registry) {
 }
 
 func TestALargeBacklogIsServedInOrderWithFewEntries(t *testing.T) {
+	testkit.SkipIfShort(t)
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		markBacklog(reg)
@@ -39,6 +42,7 @@ func TestALargeBacklogIsServedInOrderWithFewEntries(t *testing.T) {
 }
 
 func TestAPartitionInTheOverflowKeepsItsOffsetAndCanBePinned(t *testing.T) {
+	testkit.SkipIfShort(t)
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		markBacklog(reg)

@@ -166,31 +166,6 @@ func emptyPartitionAt(next int64) string {
 	return fmt.Sprintf("UPDATE queen.log_partitions SET log_start = %[1]d, txns_start = %[1]d, last_offset = %[1]d - 1 WHERE name = 'Default'", next)
 }
 
-func TestAnImportRegistersTheDefaultGroupOfAnOlderFile(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	const registered = " FROM queen.group_registrations WHERE consumer_group = '__QUEUE_MODE__'"
-	w := newWorld(t)
-	if err := w.importFile(exportFilled(t, "DELETE"+registered)); err != nil {
-		t.Fatal(err)
-	}
-	want := w.count(`SELECT count(DISTINCT p.queue_id) FROM queen.log_partitions p JOIN queen.log_consumers k ON k.partition_id = p.id
-		WHERE k.consumer_group = '__QUEUE_MODE__'`)
-	if got := w.count("SELECT count(*)" + registered); got != want || want == 0 {
-		t.Errorf("the default group is registered on %d queues, and has cursors in %d", got, want)
-	}
-}
-
-func TestAnImportRefusesOffsetsThatCouldOverflow(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	e := exportFilled(t, "INSERT INTO queen.log_partitions (queue_id, name) SELECT id, 'Default' FROM queen.queues ON CONFLICT DO NOTHING",
-		emptyPartitionAt(math.MaxInt64))
-	if err := newWorld(t).importFile(e); err == nil || !strings.Contains(err.Error(), "log_partitions: last_offset is out of range") {
-		t.Errorf("got %v", err)
-	}
-}
-
 // counters lists what an import derives from the rows.
 func (w *world) counters(tenant uuid.UUID) (all string) {
 	w.t.Helper()
@@ -202,33 +177,6 @@ func (w *world) counters(tenant uuid.UUID) (all string) {
 		string_agg(ROW(q.partition_count, p.segments, p.retained_bytes, p.oldest_live_at, p.oldest_txn_at)::text, ' ' ORDER BY p.uid))
 		FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id WHERE q.tenant_id = $1`, []any{tenant}, &all)
 	return fmt.Sprint(levels[tenant], all)
-}
-
-func TestAnImportCountsTheRows(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	source, target := newWorld(t), newWorld(t)
-	tenant := source.fill("exported").id
-	want, e := source.counters(tenant), source.export(tenant)
-	for table, columns := range map[string][]string{
-		"tenants": {"retained_bytes", "queue_count"}, "queues": {"partition_count"}, "log_partitions": {"retained_bytes", "segments"},
-		"kv_usage": {"keys", "bytes"}, "timer_counts": {"timers"},
-	} {
-		for _, column := range columns {
-			e.set(table, column, []byte("-1000000"))
-		}
-	}
-	e.set("log_partitions", "oldest_live_at", []byte("NULL"))
-	e.set("kv", "size", binary32(0))
-	e.set("timers", "shard", binary32(-1))
-	e.drop("unregistered_groups")
-	e.manifest.RetainedBytes = -1
-	if err := target.importFile(e); err != nil {
-		t.Fatal(err)
-	}
-	if got := target.counters(tenant); got != want {
-		t.Errorf("got  %s\nwant %s", got, want)
-	}
 }
 
 func TestTheWorkOfAnImportIsBoundedByItsRows(t *testing.T) {

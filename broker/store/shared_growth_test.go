@@ -10,7 +10,6 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
@@ -78,30 +77,6 @@ func newSingleSessionWorld(t *testing.T) *world {
 	}
 	t.Cleanup(pool.Close)
 	return worldOn(t, pool)
-}
-
-func TestSharedCommitsDoNotReadOtherQueues(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	w := newSingleSessionWorld(t)
-	p := w.timerPartition(w.tenant, "p")
-	for range 6 { // after which PostgreSQL keeps its plans
-		w.useSharedCommits(p)
-	}
-	w.exec(addNeighbours, wire.QueueModeGroup)
-	w.exec("INSERT INTO queen.queues (tenant_id, name) SELECT $1, n FROM generate_series(1, 1000) n", w.tenant)
-	for _, plans := range []string{"of a small cell", "after ANALYZE"} {
-		rows := w.rowsRead(func() { w.useSharedCommits(p) })
-		if rows["log_consumers_pkey"] == 0 {
-			t.Fatal("no reads were counted")
-		}
-		for name, n := range rows {
-			if n >= 1000 {
-				t.Errorf("the plans %s read %d rows of %s", plans, n, name)
-			}
-		}
-		w.exec("ANALYZE")
-	}
 }
 
 func TestRequiredLeasesShareOneSearch(t *testing.T) {

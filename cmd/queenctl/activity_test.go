@@ -1,6 +1,10 @@
+//go:build system
+
 package main
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestFindAThrottledClusterAndPreviewItsChange(t *testing.T) {
 	t.Parallel()

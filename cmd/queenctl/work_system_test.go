@@ -178,3 +178,56 @@ func TestAnyLanguageGuide(t *testing.T) {
 		g.start(command[0], command[1:]...).awaitOutput("Hello, Ann")
 	})
 }
+
+func TestWorkWarnsOfAMissingQueueAndWaitsForIt(t *testing.T) {
+	t.Parallel()
+	const warning = "the queue does not exist"
+	w := newWorkTest(t)
+	key := decode[struct{ Key string }](w.cli, "keys", "create", w.cluster, "worker", "--scopes", "consume").Key
+	w.eventually("403", "queues", "delete", "other", "--yes", "--key", key) // the gateway knows the key
+	work := func(queue string) *process {
+		return w.start(queenctlPath(t), "work", queue, "--key", key, "--", "cat")
+	}
+	w.ok("push", "named", `"in a named partition"`, "--partition", "p")
+	empty, named, missing := work("jobs"), work("named"), work("later")
+	missing.awaitOutput(warning)
+	w.ok("push", "later", `"first push"`)
+	missing.awaitOutput("first push")
+	missing.checkOutput(warning, 1)
+	named.awaitOutput("in a named partition")
+	named.checkOutput("WARN", 0)
+	empty.checkOutput("WARN", 0)
+}
+
+func TestWorkOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	w := newWorkTest(t, "--unordered")
+	addr := testkit.FreeAddr(t)
+	target, forward := w.gateway()
+	p := w.workScript(`echo $id >> runs; until [ -e go ]; do sleep 0.02; done; echo ended`, "--url", "http://"+addr, "--key", target.Key)
+	p.awaitOutput("connection refused")
+
+	// The second outage begins during the job, and its ack then gets a 429 that other commands would not wait out.
+	server, _ := w.serve(addr, forward)
+	w.push("a")
+	w.awaitFile("runs", "a")
+	server.Close()
+	w.write("go", "")
+	p.awaitOutput("ended")
+	refusals := make(chan bool, 1)
+	w.serve(addr, func(rw http.ResponseWriter, r *http.Request) {
+		select {
+		case refusals <- true:
+			http.Error(rw, `{"error": "paused", "code": "cluster_paused"}`, http.StatusTooManyRequests)
+		default:
+			forward(rw, r)
+		}
+	})
+	w.push("b")
+	w.awaitFinished(0)
+	if got := w.read("runs"); got != "a\nb\n" {
+		t.Errorf("ran %q", got)
+	}
+	p.signal(syscall.SIGTERM)
+	p.awaitExit(0)
+}

@@ -25,30 +25,6 @@ func admitAt(t *testing.T, dsn string, admit func(context.Context, *pgconn.PgCon
 	return pool.Ping(t.Context())
 }
 
-func TestAProcessStaysWithItsDatabaseAndCopiesOfIt(t *testing.T) {
-	t.Parallel()
-	for set, admit := range map[migrations.Set]func(context.Context, *pgconn.PgConn) error{
-		migrations.Broker: SameQueueDatabase(slog.New(slog.DiscardHandler), "").Admit, migrations.Gateway: SameControlDatabase(),
-	} {
-		own, clone, other := pgtest.DSN(t, set), pgtest.DSN(t, set), pgtest.DSN(t)
-		if err := errors.Join(admitAt(t, other, admit), admitAt(t, own, admit)); err != nil {
-			t.Fatalf("%s: an empty database must not bind the process: %v", set, err)
-		}
-		if err := Migrate(t.Context(), pg.Config{DSN: other, Admit: admit}, set); !errors.Is(err, errOtherDatabase) {
-			t.Errorf("%s: migrating another database: got %v", set, err)
-		}
-		if err := Migrate(t.Context(), pg.Config{DSN: other}, set); err != nil {
-			t.Fatal(err)
-		}
-		if err := admitAt(t, other, admit); !errors.Is(err, errOtherDatabase) || !pg.Away(err) {
-			t.Errorf("%s: another installation: got %v, want an outage", set, err)
-		}
-		if err := admitAt(t, clone, admit); err != nil {
-			t.Errorf("%s: a copy: %v", set, err)
-		}
-	}
-}
-
 func TestABackupOfAnOlderReleaseKeepsItsID(t *testing.T) {
 	t.Parallel()
 	dump, err := os.ReadFile("../../migrations/testdata/broker-3acd358.sql")

@@ -132,8 +132,8 @@ func stepRecorder(t *testing.T) func(command string) string {
 func TestGateRunsEachStepOnceAndInOrder(t *testing.T) {
 	t.Parallel()
 	ran := stepRecorder(t)
-	const want = "verify/source lint build test test/rest test/race-quick test/smoke"
-	for _, command := range []string{".ci/run", "! FAIL=test .ci/run", ".ci/run"} {
+	const want = "verify/source lint build test/rest test/race-quick test/smoke"
+	for _, command := range []string{".ci/run", "! FAIL=test/rest .ci/run", ".ci/run"} {
 		if got := ran(command); got != want {
 			t.Errorf("%s ran %q, want %q", command, got, want)
 		}

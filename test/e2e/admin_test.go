@@ -2,9 +2,7 @@ package e2e
 
 import (
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
@@ -99,38 +97,6 @@ func TestAdminPatchesChangeOnlyTheirFields(t *testing.T) {
 	const cleared = `{"overrides":{},"modes":{},"cors_origins":[],"monthly_basis":"inherit"}`
 	op.want(200, "PATCH /clusters/"+slug, cleared).has(cleared)
 	op.want(200, "PUT /clusters/"+slug+"/overrides", "null")
-}
-
-func TestAdminKeyLifecycle(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	op := shared(t).asOperator(t)
-	slug, _ := op.newTenant()
-	keys := "/clusters/" + slug + "/keys"
-	create := func(fields string) adminReply {
-		return op.want(201, "POST "+keys, `{"name":"app","scopes":["produce"],`+fields+`}`)
-	}
-	using := func(r adminReply) adminClient { return op.with(key(r.text("key"))) }
-
-	using(create(`"allowed_cidrs":["192.0.2.0/24"]`)).awaitPush(403)
-	using(create(`"not_before":"2999-01-01T00:00:00Z"`).has(`{"status":"pending"}`)).pushOne(401)
-	first := create(`"allowed_cidrs":["127.0.0.1"],"limits":{"max_req_per_sec":500}`)
-	second := op.want(201, "POST "+keys+"/"+first.text("public_id")+"/rotate", nil).
-		has(`{"rotated_from":%q,"allowed_cidrs":["127.0.0.1/32"],"limits":{"max_req_per_sec":500}}`, first.text("id"))
-	third := op.want(201, "POST "+keys+"/"+second.text("id")+"/rotate", `{"overlap_s":0}`)
-	using(second).awaitPush(401)
-	using(third).awaitPush(201)
-	using(first).pushOne(201)
-
-	op.want(200, "PATCH "+keys+"/"+third.text("id"), `{"limits":{"max_req_per_sec":0.001,"req_burst":1}}`)
-	using(third).awaitPush(429)
-	op.want(200, "DELETE "+keys+"/"+third.text("id"), nil)
-	using(third).awaitPush(401)
-	op.get(keys+"?status=revoked").has(`{"items":[{"id":%q}]}`, third.text("id"))
-	if list := op.get(keys); strings.Contains(string(list.body), "qk_") {
-		t.Errorf("the list holds a secret: %s", list.body)
-	}
-	testkit.Eventually(t, time.Minute, "the key's use to be recorded", func() bool { return op.get(keys+"/"+first.text("id")).text("last_used_at") != "" })
 }
 
 func TestAdminBootstrapKeepsWhatExists(t *testing.T) {

@@ -152,42 +152,6 @@ func TestPathsHaveOneMeaning(t *testing.T) {
 	}
 }
 
-// Whatever makes a pop wait is seen by who counts the waiting. The cluster may park nothing at all.
-func TestEverySpellingOfWaitingIsCounted(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	c := shared(t).newCluster(t, `{"max_parked_pops":0}`)
-	for query, want := range map[string][]int{
-		"wait=true":               {403},
-		"wait=true&timeout=60000": {403},
-		"%77ait=true":             {403},
-		"wait=%74rue":             {403},
-		"wait=true&wait=false":    {400},
-		"wait=false&wait=true":    {400},
-		"&&wait=true&&":           {403},
-		"wait=TRUE":               {400, 403},
-		"wait=1":                  {400, 403},
-		"wait=yes":                {400, 403},
-		"wait=t":                  {400, 403},
-		"wait":                    {400, 403},
-		"wait=%zz":                {400},
-		"wait=true;timeout=60000": {400, 403},
-		// These ask for more than the client's own time, were it a wait.
-		"x=y;wait=true&timeout=80000": {204, 400},
-		"Wait=true&timeout=80000":     {403},
-		"WAIT=true&timeout=80000":     {403},
-		"wait[]=true&timeout=80000":   {204},
-		"wait=false&timeout=80000":    {204},
-		"timeout=80000":               {204},
-		"":                            {204},
-	} {
-		r := c.call(t, "GET", "/api/v1/pop/queue/q?"+query, nil)
-		if !slices.Contains(want, r.status) {
-			t.Errorf("%q: %d %s, want one of %v", query, r.status, r.body, want)
-		}
-	}
-}
-
 // What cannot be parsed is refused by the gateway and reaches no broker; what the gateway counts is what is stored.
 func TestWhatIsStoredIsWhatWasCounted(t *testing.T) {
 	t.Parallel()

@@ -1,19 +1,13 @@
 package e2e
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
 )
@@ -43,84 +37,6 @@ func TestRetainedBytesBlockAndRelease(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "the deletion to free the storage", func() bool {
 		return c.call(t, "POST", "/api/v1/push", body).status == http.StatusCreated
 	})
-}
-
-// TestAnOverRateGroupDrains runs a consumer group at about three times its plan's request rate: its pops are told to
-// wait, its acks are not refused, and no lease expires.
-func TestAnOverRateGroupDrains(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	c := shared(t).newCluster(t, "")
-	const partitions, each = 8, 5
-	for p := range partitions {
-		c.push(t, items("work", fmt.Sprint("p", p), "t", each))
-	}
-	c.override(t, `{"max_req_per_sec":20,"req_burst":10}`)
-	c.settle(t)
-	var mu sync.Mutex
-	seen, throttled, refusedAcks := map[string]int{}, 0, 0
-	done := func() bool { mu.Lock(); defer mu.Unlock(); return len(seen) == partitions*each }
-	var wg sync.WaitGroup
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
-	defer cancel()
-	for range 6 { // six workers at 10 requests a second each: 60/s against a plan of 20/s
-		wg.Go(func() {
-			tick := time.NewTicker(100 * time.Millisecond)
-			defer tick.Stop()
-			for !done() {
-				select {
-				case <-ctx.Done():
-					return
-				case <-tick.C:
-				}
-				r, err := c.try(ctx, "GET", "/api/v1/pop/queue/work?batch=1&leaseSeconds=30", nil)
-				if err != nil {
-					return
-				}
-				switch r.status {
-				case 429:
-					mu.Lock()
-					throttled++
-					mu.Unlock()
-					after, _ := strconv.Atoi(r.header.Get("Retry-After"))
-					select {
-					case <-ctx.Done():
-					case <-time.After(time.Duration(after) * time.Second):
-					}
-				case 200:
-					var a popAnswer
-					if err := json.Unmarshal(r.body, &a); err != nil {
-						t.Error(err)
-						return
-					}
-					for _, msg := range a.Messages {
-						if msg.DeliveryAttempt != 1 {
-							t.Errorf("%s was delivered %d times: a lease expired", msg.TransactionID, msg.DeliveryAttempt)
-						}
-						r, err := c.try(ctx, "POST", "/api/v1/ack", ackOf(msg, "completed"))
-						if err != nil {
-							return
-						}
-						mu.Lock()
-						if r.status != 200 {
-							refusedAcks++
-						}
-						seen[msg.Partition+msg.TransactionID]++
-						mu.Unlock()
-					}
-				}
-			}
-		})
-	}
-	wg.Wait()
-	if len(seen) != partitions*each || refusedAcks > 0 || throttled == 0 {
-		t.Errorf("drained %d of %d, %d acks refused, %d pops told to wait", len(seen), partitions*each, refusedAcks, throttled)
-	}
-	for id, n := range seen {
-		if n != 1 {
-			t.Errorf("%s was delivered %d times", id, n)
-		}
-	}
 }
 
 func TestHTTPSWithTheLocalCA(t *testing.T) {

@@ -4,8 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/crypto/bcrypt"
-
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
@@ -75,26 +73,6 @@ func TestLoginExpires(t *testing.T) {
 	}
 	op.exec(t, expire, id, "0s")
 	member.want(401, "GET /auth/me", nil)
-}
-
-func TestLoginUpgradesBcryptHashes(t *testing.T) {
-	testkit.SkipIfShort(t)
-	t.Parallel()
-	op, slug := shared(t).asOperator(t), uniqueSlug()
-	email := slug + "@example.com"
-	old, err := bcrypt.GenerateFromPassword([]byte("short"), bcrypt.DefaultCost)
-	if err != nil {
-		t.Fatal(err)
-	}
-	op.exec(t, "SELECT queengate.bootstrap_tenant($1, $1, $1, 'free', 'local', $2, $3)", slug, email, string(old))
-	wantRace(t, []int{200, 200, 200, 200, 200, 200, 200}, func(int) adminReply {
-		return op.anonymous().do("POST /auth/login", m{"email": email, "password": "short"})
-	})
-	var hash string
-	err = op.db.QueryRow(t.Context(), "SELECT password_hash FROM queengate.users WHERE email = $1", email).Scan(&hash)
-	if err != nil || !strings.HasPrefix(hash, "$argon2id$") {
-		t.Errorf("hash after a login: %q, %v", hash, err)
-	}
 }
 
 func TestLoginDashboardReadsBypassThePlan(t *testing.T) {

@@ -1,14 +1,13 @@
+//go:build system
+
 package e2e
 
 import (
 	"strings"
 	"testing"
-
-	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestSelfServicePlanChanges(t *testing.T) {
-	testkit.SkipIfShort(t)
 	t.Parallel()
 	op := shared(t).asOperator(t)
 	slug, queues := op.newTenant()

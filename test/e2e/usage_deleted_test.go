@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 import (
@@ -11,7 +13,6 @@ import (
 )
 
 func TestUsageOutlivesItsTenant(t *testing.T) {
-	testkit.SkipIfShort(t)
 	t.Parallel()
 	avoidMonthEnd()
 	s := shared(t)
