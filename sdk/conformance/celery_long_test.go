@@ -17,7 +17,7 @@ import (
 )
 
 func TestCeleryScenarios(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	server := newServer(t)
 	run := func(name string, limits fields, prepare func(a *celeryApp, cluster string)) {
 		t.Run(name, func(t *testing.T) {
@@ -68,7 +68,7 @@ func TestCeleryScenarios(t *testing.T) {
 }
 
 func TestCeleryFaults(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	server := newServer(t)
 	run := func(name, pool string, limits fields) {
 		t.Run(name+"_"+pool, func(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 // TestFrameworks runs the SDKs inside the releases that testdata/frameworks pins.
 func TestFrameworks(t *testing.T) {
 	packages := testkit.Installed(t, "../../bin/frameworks")
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	server := newServer(t)
 	root, err := sdkdriver.Root()
 	if err != nil {

@@ -48,7 +48,7 @@ func (p program) id() string {
 func TestGuidePrograms(t *testing.T) {
 	pythonPackages := testkit.Installed(t, "../../bin/frameworks")
 	nodePackages := testkit.Installed(t, "testdata/frameworks/node_modules")
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	root, err := sdkdriver.Root()
 	if err != nil {
 		t.Fatal(err)

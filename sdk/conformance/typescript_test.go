@@ -35,7 +35,7 @@ func installTypeScriptSDK(t *testing.T, root string, app project) {
 }
 
 func TestTypeScript(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	server := newServer(t)
 	root, err := sdkdriver.Root()
 	if err != nil {

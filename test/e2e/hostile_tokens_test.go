@@ -113,7 +113,7 @@ func token(t *testing.T, method jwt.SigningMethod, by any, c jwt.Claims, header 
 // TestHostileTokens sends tokens that forge, confuse or overstate to the real gateway. Without a valid signature the
 // 401 is always the same, no token makes anybody fetch anything, and a good token passes before and after.
 func TestHostileTokens(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	w := newTokenWorld(t)
 	var fetched atomic.Int64
 	evil := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { fetched.Add(1) }))

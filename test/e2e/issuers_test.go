@@ -94,7 +94,7 @@ func (w *issuerTenant) as(k signingKey, changes m) adminClient {
 }
 
 func TestIssuers(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{localIssuers}})
 	for name, test := range map[string]func(*issuerTenant){
 		"validation":  issuerSettingsAreChecked,

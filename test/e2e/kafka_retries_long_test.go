@@ -20,7 +20,7 @@ import (
 // TestKafkaClientRetries applies four faults to each write of each client's producer and consumer, and compares the results of
 // the sends with the records that are stored and read.
 func TestKafkaClientRetries(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
 	run := func(name string, test func(*kafkaCluster)) {
 		t.Run(name, func(t *testing.T) {

@@ -14,7 +14,7 @@ const kafkaTokenSecret = "a secret of at least thirty-two bytes"
 
 // TestKafka runs unmodified Kafka clients against one server. Each case has a cluster of its own.
 func TestKafka(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	env := []string{"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_SECRET=" + kafkaTokenSecret}
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: env})
 	for name, test := range map[string]func(*kafkaCluster){

@@ -31,7 +31,7 @@ const toolPatience = 6 * time.Minute
 
 // TestKafkaTools runs real tools with their default settings plus a login, each on a built-in plan.
 func TestKafkaTools(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	jars := kafkaPrograms(t) + "/*:" + testkit.Installed(t, "../../bin/kafka-tools")
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
 	for name, tool := range map[string]struct {

@@ -29,7 +29,7 @@ import (
 )
 
 func TestMoves(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	s := startTwoCells(t)
 	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
 	for name, test := range map[string]func(*testing.T, *twoCells){

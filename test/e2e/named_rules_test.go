@@ -122,7 +122,7 @@ func (r ruleCluster) awaitStored(cluster string, want map[string]int64) {
 }
 
 func TestNamedRules(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	avoidMonthEnd()
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{loopbackIssuers}})
 	for name, test := range map[string]func(ruleCluster){

@@ -58,7 +58,7 @@ func (r adminReply) says(text string) adminReply {
 }
 
 func TestOwners(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	op := startLogins(t, testkit.FreeAddr(t), "QUEENGATE_GATEWAY_WIPE_SETTLE=0s", "QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example",
 		"QUEENGATE_LOGIN_PAYMENT_URL=https://pay.example/start", "QUEENGATE_LOGIN_SUPPORT_URL=mailto:help@example.com")
 	op.want(200, "PATCH /plans/free", m{"self_service": true})

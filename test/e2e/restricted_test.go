@@ -35,7 +35,7 @@ func (c *cluster) restrictedKey(t *testing.T) adminReply {
 
 // TestRestrictedKeys uses real brokers. Package proxy walks the route table.
 func TestRestrictedKeys(t *testing.T) {
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{"QUEENGATE_GATEWAY_ISSUER_NETWORKS=127.0.0.0/8"}})
 	for name, test := range map[string]func(*kafkaCluster){
 		"admin API":      restrictionsInTheAdminAPI,

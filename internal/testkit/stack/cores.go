@@ -23,7 +23,7 @@ type reservations struct {
 // ReserveCore waits until fewer tests than the machine has cores, in all packages, run servers of their own. Servers on an
 // overloaded machine miss their own deadlines. The reservation lasts until the test ends, and covers its subtests.
 //
-// A test that has several stacks in its subtests should have none of its own, so that each of them gets a core.
+// If those subtests are parallel, the test itself should not be. Its core would be idle until all other parallel tests have begun.
 func ReserveCore(t testing.TB) {
 	t.Helper()
 	if !cores.join(t.Name()) {
