@@ -70,7 +70,8 @@ func TestANumberedMigrationBacksOutBeforeARequestIsAborted(t *testing.T) {
 	config.RuntimeParams["deadlock_timeout"] = "1min" // makes the request the victim of a deadlock
 	go func() { done <- migrations.Apply(t.Context(), config, migrations.Broker) }()
 	testkit.Eventually(t, testkit.Patience, "the migration to wait", func() bool {
-		return queryText(t, conn, "SELECT count(*)::text FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))") != "0"
+		return queryText(t, conn,
+			"SELECT count(*)::text FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))") != "0"
 	})
 	exec(t, conn, "SELECT FROM queen.queues; COMMIT")
 	if err := <-done; err != nil {

@@ -19,7 +19,8 @@ func TestAMigrationIsNotLostToALongTransaction(t *testing.T) {
 	go func() { done <- migrations.Apply(ctx, conn.Config(), migrations.Broker) }()
 	await := func(waits bool) {
 		for is := !waits; is != waits; {
-			if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND relation = 'public.queengate_broker_version'::regclass)").Scan(&is); err != nil {
+			if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted "+
+				"AND relation = 'public.queengate_broker_version'::regclass)").Scan(&is); err != nil {
 				t.Fatal(err)
 			}
 			select {

@@ -44,9 +44,10 @@ func TestTheSchemaIsCheckedBeforeItIsUsed(t *testing.T) {
 		sql  string
 		want string // in the text; "" is no error
 	}{
-		"as this program makes it":            {"SELECT 1", ""},
-		"no schema":                           {"DROP TABLE public.queengate_broker_version", "there is none"},
-		"a migration is missing":              {"DELETE FROM public.queengate_broker_version WHERE version_id = (SELECT max(version_id) FROM public.queengate_broker_version)", "is needed"},
+		"as this program makes it": {"SELECT 1", ""},
+		"no schema":                {"DROP TABLE public.queengate_broker_version", "there is none"},
+		"a migration is missing": {"DELETE FROM public.queengate_broker_version WHERE version_id = (SELECT max(version_id) " +
+			"FROM public.queengate_broker_version)", "is needed"},
 		"a newer program was here":            {"INSERT INTO public.queengate_broker_version (version_id, is_applied) VALUES (90000, true)", ""},
 		"routines of an older generation":     {routines + "'0' WHERE name = 'broker/generation'", "generation 0"},
 		"routines from before there were any": {"DELETE FROM public.queengate_routines WHERE name = 'broker/generation'", "generation 0"},

@@ -16,7 +16,8 @@ func TestHoldersOfTheWriteLockDoNotReadOtherTenantsRows(t *testing.T) {
 	w.exec("SELECT queengate.create_cell('eu2', 'http://127.0.0.1:1');" + benchdata.TenantsSQL(neighbours, "free", "eu1"))
 	w.exec(neighbourRows)
 	literal := func(id string) string { return "'" + id + "'::uuid" }
-	names := strings.NewReplacer("@tenant", literal(w.acme.String()), "@cluster", literal(w.acmeMain.String()), "@key", literal(w.key.String()),
+	names := strings.NewReplacer("@tenant", literal(w.acme.String()), "@cluster", literal(w.acmeMain.String()),
+		"@key", literal(w.key.String()),
 		"@user", literal(scan[string](w, "SELECT id::text FROM queengate.users WHERE tenant_id = $1", w.acme)), "@password", "repeat('h', 20)")
 
 	tx, err := w.pool.Begin(t.Context())
@@ -54,11 +55,13 @@ func TestHoldersOfTheWriteLockDoNotReadOtherTenantsRows(t *testing.T) {
 
 	// The transaction still holds the lock. These read many rows, so they must not need it.
 	w.exec(`SET LOCAL lock_timeout = '5s';
-		SELECT queengate.sweep_logins(), queengate.sweep_records(), queengate.claim_move(gen_random_uuid(), '1 hour', NULL) FROM generate_series(1, 3)`)
+		SELECT queengate.sweep_logins(), queengate.sweep_records(), queengate.claim_move(gen_random_uuid(), '1 hour', NULL)
+			FROM generate_series(1, 3)`)
 	if n := scan[int](w, "SELECT count(*) FROM queengate.moves WHERE state = 'copying'"); n != 2 {
 		t.Errorf("%d moves copy from one cell, want 2", n)
 	}
-	_, err = w.pool.Exec(t.Context(), "SET LOCAL lock_timeout = '5s'; SELECT queengate.queue_move("+literal(w.rivalOne.String())+", 'eu2', false, 1, 1, 0)")
+	_, err = w.pool.Exec(t.Context(),
+		"SET LOCAL lock_timeout = '5s'; SELECT queengate.queue_move("+literal(w.rivalOne.String())+", 'eu2', false, 1, 1, 0)")
 	if err == nil || !strings.Contains(err.Error(), "could then send 40") {
 		t.Errorf("a move to a cell that the queued moves fill: %v", err)
 	}

@@ -49,7 +49,10 @@ func TestDeduplicationIsExactWithATinyCache(t *testing.T) {
 	pool := pgtest.New(t, migrations.Broker)
 	rapid.Check(t, func(rt *rapid.T) {
 		s, ps := provision(t, pool, 1, hour)
-		m := &dedupModel{t: rt, rng: rand.New(rand.NewPCG(rapid.Uint64().Draw(rt, "seed"), 3)), db: &observedStore{Store: s}, part: ps[0], offsets: map[string]int{}}
+		m := &dedupModel{
+			t: rt, rng: rand.New(rand.NewPCG(rapid.Uint64().Draw(rt, "seed"), 3)), db: &observedStore{Store: s}, part: ps[0],
+			offsets: map[string]int{},
+		}
 		for i := range m.brokers {
 			m.restart(i)
 			defer func() { m.stop[i]() }()

@@ -23,7 +23,8 @@ func TestCompletingAndClaimingStaysCheapUnderASnapshot(t *testing.T) {
 	j.pop(slow)
 	noError(w.connect().Exec(w.ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"))
 	buffers := func() (n int) {
-		noError(0, conn.QueryRow(w.ctx, "SELECT sum(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class WHERE relnamespace = 'queen'::regnamespace").Scan(&n))
+		noError(0, conn.QueryRow(w.ctx,
+			"SELECT sum(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class WHERE relnamespace = 'queen'::regnamespace").Scan(&n))
 		return n
 	}
 	var done []Completion

@@ -11,7 +11,8 @@ import (
 func TestTheProbeEndsAtItsLastMatch(t *testing.T) {
 	t.Parallel()
 	c := newWorld(t).newCaller(uuid.New(), "q")
-	c.exec(`INSERT INTO queen.log_txns SELECT $1, n, n, now(), substring(sha256(n::text::bytea) FOR 16) FROM generate_series(3, 50000) n`, c.jobs.ID)
+	c.exec(`INSERT INTO queen.log_txns SELECT $1, n, n, now(), substring(sha256(n::text::bytea) FOR 16) FROM generate_series(3, 50000) n`,
+		c.jobs.ID)
 	c.exec("UPDATE queen.log_partitions SET last_offset = 50000 WHERE id = $1", c.jobs.ID)
 	buffers := func(ids ...string) float64 {
 		var hashes []byte

@@ -16,14 +16,18 @@ func TestErrorTextsAreCutBetweenCharactersInSQLASCII(t *testing.T) {
 	if _, err := New(source.pool).Provision(t.Context(), source.tenant, []Pair{{"q", "a"}}, Caps{}); err != nil {
 		t.Fatal(err)
 	}
-	for _, text := range []string{"x" + strings.Repeat("é", 3000), strings.Repeat("x€😀", 2000), strings.Repeat("😀", 4097), strings.Repeat("x", 5000)} {
+	for _, text := range []string{
+		"x" + strings.Repeat("é", 3000), strings.Repeat("x€😀", 2000), strings.Repeat("😀", 4097),
+		strings.Repeat("x", 5000),
+	} {
 		want := []rune(text)
 		want = want[:min(len(want), 4096)]
 		if got := addDeadLetter(t, source.pool, source.tenant, text); got != string(want) {
 			t.Errorf("%.9s: stored %d bytes, want %d", text, len(got), len(string(want)))
 		}
 	}
-	if n := source.number("SELECT count(DISTINCT length(convert_to(queen.error_signature(error), 'SQL_ASCII'), 'UTF8')) FROM queen.log_dlq"); n != 1 {
+	if n := source.number("SELECT count(DISTINCT length(convert_to(queen.error_signature(error), 'SQL_ASCII'), 'UTF8')) " +
+		"FROM queen.log_dlq"); n != 1 {
 		t.Errorf("the signatures have %d lengths, want 1", n)
 	}
 	source.moveTo(target)

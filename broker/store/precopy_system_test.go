@@ -17,7 +17,8 @@ func TestAnAbandonedPrecopyLeavesNothingBehind(t *testing.T) {
 	p.target.refuses(wire.Conflict, movewire.Message{Step: movewire.WritePartitions, Number: 1, Chunk: chunk}) // without their logs
 	p.source.copyTo(p.target)
 	p.target.refuses(wire.Conflict, movewire.Message{Step: movewire.Write, Number: p.target.chunks + 1, Chunk: chunk}) // from a file
-	p.source.refuses(wire.PreconditionFailed, movewire.Message{Step: movewire.Round, Number: 3})                       // a restore has lost round 2
+	// a restore has lost round 2
+	p.source.refuses(wire.PreconditionFailed, movewire.Message{Step: movewire.Round, Number: 3})
 
 	restart := func() {
 		p.source.begin(p.target, p.source.attempt+2)

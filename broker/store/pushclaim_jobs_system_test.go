@@ -30,7 +30,8 @@ func TestJobsLeasedInAPushMoveWithTheirTenant(t *testing.T) {
 	want := p.source.partitionRows()
 
 	manifest := p.source.freeze(3)
-	if v := noError(p.store.PushBundle(p.ctx, []Segment{untouched.claimedSegment("frozen")}))[0]; v.Status != PushMissing || v.Claimed[0].Status == ClaimTook {
+	if v := noError(p.store.PushBundle(p.ctx, []Segment{untouched.claimedSegment("frozen")}))[0]; v.Status != PushMissing ||
+		v.Claimed[0].Status == ClaimTook {
 		t.Errorf("push to the frozen tenant: %+v", v)
 	}
 	p.copyRound()

@@ -21,7 +21,8 @@ func TestDeadLettersBeyondTheMemoryLimitTakeAnotherCommit(t *testing.T) {
 	}
 	large := segment.Frame{TransactionID: "large", Payload: []byte(strings.Repeat("1", maxDeadLetterBytes/5+1))}
 	j.exec("UPDATE queen.log_segments SET blob = $1 WHERE base_offset < 5", segment.Encode(nil, []segment.Frame{large}))
-	if _, err := j.store.Transact(j.ctx, &Transaction{Tenant: j.tenant, Acks: groups}); err == nil || wire.AsError(err).Code != wire.PayloadTooLarge {
+	if _, err := j.store.Transact(j.ctx, &Transaction{Tenant: j.tenant, Acks: groups}); err == nil ||
+		wire.AsError(err).Code != wire.PayloadTooLarge {
 		t.Fatalf("transaction: %v", err)
 	}
 	j.ack(groups...)

@@ -33,7 +33,8 @@ func TestAWipeGoesOnWhereItStopped(t *testing.T) {
 			t.Fatal(err)
 		}
 		step := func() (what string, removed int64, done bool) {
-			if err := tx.QueryRow(w.ctx, "SELECT what, removed, done FROM queen.wipe_tenant($1, 1)", of.id).Scan(&what, &removed, &done); err != nil {
+			row := tx.QueryRow(w.ctx, "SELECT what, removed, done FROM queen.wipe_tenant($1, 1)", of.id)
+			if err := row.Scan(&what, &removed, &done); err != nil {
 				t.Fatal(err)
 			}
 			return what, removed, done
@@ -137,7 +138,8 @@ func TestAClosedTenantNeverBeginsAgain(t *testing.T) {
 	w.wipe(of.id)
 	writers.Wait()
 	var left int
-	w.scan("SELECT (SELECT count(*) FROM queen.queues WHERE tenant_id = $1) + (SELECT count(*) FROM queen.tenants WHERE tenant_id = $1)", []any{of.id}, &left)
+	w.scan("SELECT (SELECT count(*) FROM queen.queues WHERE tenant_id = $1) + (SELECT count(*) FROM queen.tenants WHERE tenant_id = $1)",
+		[]any{of.id}, &left)
 	if left != 0 {
 		t.Errorf("%d queues and tenants are left", left)
 	}

@@ -48,7 +48,8 @@ func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 		"slug: $, keys: [{name: k, scopes: [admin], only: {kv: [a]}}]":       "cannot be combined with the scope admin",
 	} {
 		_, stderr, status := c.config("plans: [{code: $}]\nclusters:\n- {"+entry+"}").run("apply", "-f", "-", "--yes")
-		if status != exitFailure || !strings.Contains(stderr, "-: line 3: ") || !strings.Contains(stderr, want) || strings.Contains(stderr, "qk_") {
+		if status != exitFailure || !strings.Contains(stderr, "-: line 3: ") || !strings.Contains(stderr, want) ||
+			strings.Contains(stderr, "qk_") {
 			t.Errorf("%s: status %d, want line 3 and %q, got: %s", entry, status, want, stderr)
 		}
 	}
@@ -101,7 +102,8 @@ func TestTenantAppliesItsPartWithinTheRequestRate(t *testing.T) {
 	c.ok("clusters", "update", c.cluster, "--plan", "free", "--limit", "req_burst=2") // as if applications had spent the rest
 	ci := c.asTenant("--scopes", "admin,keys,produce,read:payload")
 	platform := c.file("clusters: [{slug: " + c.cluster + ", tenant: " + c.cluster + ", plan: pro}]")
-	team := ci.part(`queues: [{name: a}, {name: b}], schedules: [{name: s, queue: a, cron: "@yearly", payload: 1}], keys: [{name: web, scopes: [produce]}]`)
+	team := ci.part(`queues: [{name: a}, {name: b}], schedules: [{name: s, queue: a, cron: "@yearly", payload: 1}], keys: [{name: web, ` +
+		`scopes: [produce]}]`)
 	team.fails("needs an operator key", "apply", "-f", "-", "-f", platform)
 	ci.with("clusters: [{slug: demo, queues: [{name: a}]}]").fails("needs an operator key", "apply", "-f", "-", "--cluster", "demo")
 	ci.part("queues: [{name: a}], keys: [{name: k, scopes: [consume]}]").fails("yours lacks the scope consume", "apply", "-f", "-")

@@ -17,7 +17,8 @@ func TestRevertingAnExactFileRevertsTheServer(t *testing.T) {
 	reverted.exits(exitFailure, "apply -f -", "pass --yes")
 	reverted.exits(exitFailure, "apply -f - --yes", "Applied 1 change.", "cannot reconcile schedule $/s")
 	c.prints("0 0 1 1 *", "schedules", "get", "s")
-	if left := c.config(exactHeader + "clusters: [{slug: $, " + plain + "}]").changes(); len(left) != 2 || !left[0].Unlisted || left[1].Name != "tests" || left[1].PublicID == "" {
+	if left := c.config(exactHeader + "clusters: [{slug: $, " + plain + "}]").changes(); len(left) != 2 || !left[0].Unlisted ||
+		left[1].Name != "tests" || left[1].PublicID == "" {
 		t.Errorf("want the schedule and the key as unlisted, got %+v", left)
 	}
 	reverted.exits(0, "diff -f - --skip schedules", "No changes.")
@@ -38,7 +39,8 @@ func TestExactDefaultsAreThoseOfAPush(t *testing.T) {
 		}
 		c.exactPart("queues: [{name: billing.a}, {name: plain}, {name: x.y.z}, {name: .odd}]").exits(0, "diff -f -", "No changes.")
 		c.exactPart("queues: [{name: billing.b}]").ok("apply", "-f", "-")
-		c.prints("queues: - name: .odd - name: billing.a - name: billing.b - name: plain - name: x.y.z keys:", "export", "--exact", "--cluster", c.cluster)
+		c.prints("queues: - name: .odd - name: billing.a - name: billing.b - name: plain - name: x.y.z keys:", "export", "--exact", "--cluster",
+			c.cluster)
 
 		// Any other file has the defaults of /configure.
 		c.part("queues: [{name: billing.c}]").converges()
@@ -56,7 +58,8 @@ func TestChangesNeedConsentUnlessHarmless(t *testing.T) {
 	c.exactPart("queues: [{name: q, retentionSeconds: 2s}]").converges()
 	c.exactPart(queue + "}]").converges()
 	c.config("plans: [{code: $, modes: {msgs: shadow}}]").converges()
-	c.part(schedule + `, paused: true}], keys: [{name: worker, scopes: [consume], only: {consume: ["team.*"]}}, {name: leaked, scopes: [admin]}]`).converges()
+	c.part(schedule + `, paused: true}], keys: [{name: worker, scopes: [consume], only: {consume: ["team.*"]}}, {name: leaked, scopes: ` +
+		`[admin]}]`).converges()
 	c.ok("keys", "revoke", c.cluster, c.keysNamed("leaked")[0].PublicID, "--yes")
 
 	const part = "clusters: [{slug: $, "
@@ -90,11 +93,13 @@ func TestOneClustersTroubleLeavesTheOthers(t *testing.T) {
 		"- {slug: " + healthy.cluster + ", queues: [{name: q}]}\n"
 	created := "+ queue " + healthy.cluster + "/q"
 
-	c.config(exactHeader+file+"- {slug: new-$, tenant: $, plan: gold}").exits(exitFailure, "apply -f - --yes", "neither in the file nor on the server")
+	c.config(exactHeader+file+"- {slug: new-$, tenant: $, plan: gold}").exits(exitFailure, "apply -f - --yes",
+		"neither in the file nor on the server")
 	healthy.prints("[]", "queues", "list", "--json")
 
 	exact := c.config(exactHeader + file)
-	exact.exits(exitFailure, "diff -f -", "! queue $/jobs unordered true -> false Cannot be applied", "! key $/tests", "! cluster "+paused.cluster, created)
+	exact.exits(exitFailure, "diff -f -", "! queue $/jobs unordered true -> false Cannot be applied", "! key $/tests",
+		"! cluster "+paused.cluster, created)
 	exact.exits(exitFailure, "apply -f - --yes", "Applied 2 changes.", "cannot reconcile queue $/jobs, key $/tests, cluster "+paused.cluster)
 	healthy.ok("queues", "get", "q")
 	c.prints("retryLimit 9", "queues", "get", "jobs")
@@ -103,6 +108,7 @@ func TestOneClustersTroubleLeavesTheOthers(t *testing.T) {
 	// A refused write skips the rest of its cluster.
 	c.ok("clusters", "set-status", paused.cluster, "export_only")
 	paused.eventually("NAME", "queues", "list")
-	c.config(exactHeader+"clusters:\n- {slug: "+paused.cluster+", queues: [{name: q}], keys: [{name: k, scopes: [read]}]}\n- {slug: "+healthy.cluster+", queues: [{name: r}]}").
+	c.config(exactHeader+"clusters:\n- {slug: "+paused.cluster+", queues: [{name: q}], keys: [{name: k, scopes: [read]}]}\n"+
+		"- {slug: "+healthy.cluster+", queues: [{name: r}]}").
 		exits(exitFailure, "apply -f - --secrets-file "+c.secretsFile(), "export_only", "skipping the rest of its cluster", "Applied 1 change.")
 }

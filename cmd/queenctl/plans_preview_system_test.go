@@ -15,7 +15,8 @@ func TestPlanChangesShowCostsAndGuardThePrice(t *testing.T) {
 	}
 	price("monthly_fee: 49, included_messages: 10M").ok("plans", "apply", "-f", "-")
 	c.prints("0.00 -> 49.00 EUR", "clusters", "update", c.cluster, "--plan", c.cluster, "--dry-run")
-	if _, stderr, status := c.run("clusters", "update", c.cluster, "--plan", c.cluster); status != 0 || !strings.Contains(stderr, "0.00 -> 49.00 EUR for a full month") {
+	if _, stderr, status := c.run("clusters", "update", c.cluster, "--plan", c.cluster); status != 0 ||
+		!strings.Contains(stderr, "0.00 -> 49.00 EUR for a full month") {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 	price("monthly_fee: 4900, included_messages: 10M").prints("49.00 -> 4900.00 EUR", "plans", "diff", "-f", "-")

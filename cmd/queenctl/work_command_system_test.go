@@ -12,7 +12,8 @@ func TestWorkLosesNoOutputToASlowReader(t *testing.T) {
 	w := newWorkTest(t)
 	w.push("a")
 	// The lines overflow the reader's pipe, and the rest fits into the command's.
-	w.start("sh", "-c", `"$0" work jobs -- sh -c 'seq 22000; touch exited' | { until [ -e exited ]; do sleep 0.02; done; sleep 2; cat > lines; }`, queenctlPath(t))
+	w.start("sh", "-c", `"$0" work jobs -- sh -c 'seq 22000; touch exited' | { until [ -e exited ]; do sleep 0.02; done; sleep 2; `+
+		`cat > lines; }`, queenctlPath(t))
 	w.awaitFile("lines", "21999\n22000\n")
 }
 

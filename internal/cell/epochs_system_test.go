@@ -38,8 +38,10 @@ func TestEachIncarnationIsRecordedOnceAndRaisesKVVersions(t *testing.T) {
 			var cell, control []string
 			var audited int
 			previous := version
-			err = d.Pool.QueryRow(t.Context(), `SELECT ARRAY(SELECT kind FROM queen.epochs ORDER BY id), ARRAY(SELECT kind FROM queengate.epochs ORDER BY id),
-				(SELECT count(*) FROM queengate.operations WHERE action = 'database_replaced'), nextval('queen.kv_version')`).Scan(&cell, &control, &audited, &version)
+			err = d.Pool.QueryRow(t.Context(),
+				`SELECT ARRAY(SELECT kind FROM queen.epochs ORDER BY id), ARRAY(SELECT kind FROM queengate.epochs ORDER BY id),
+				(SELECT count(*) FROM queengate.operations WHERE action = 'database_replaced'), nextval('queen.kv_version')`).Scan(&cell, &control,
+				&audited, &version)
 			d.Close()
 			if err != nil || fmt.Sprint(cell, control) != fmt.Sprint(kinds, kinds) || audited != len(kinds)-1 || version <= previous {
 				t.Fatalf("epochs %v and %v, want %v; %d audit entries; version %d after %d; %v", cell, control, kinds, audited, version, previous, err)
@@ -57,7 +59,9 @@ func TestEachIncarnationIsRecordedOnceAndRaisesKVVersions(t *testing.T) {
 	standby.AwaitReplay(primary)
 	standby.Detach()
 	pointInTime.Start()
-	testkit.Eventually(t, testkit.Patience, "the recovery target", func() bool { return pointInTime.Ask("SELECT pg_get_wal_replay_pause_state()") == "paused" })
+	testkit.Eventually(t, testkit.Patience, "the recovery target", func() bool {
+		return pointInTime.Ask("SELECT pg_get_wal_replay_pause_state()") == "paused"
+	})
 	pointInTime.Promote()
 	want(pointInTime.DSN(), epoch.First, epoch.Restore)
 
@@ -79,5 +83,6 @@ func TestEachIncarnationIsRecordedOnceAndRaisesKVVersions(t *testing.T) {
 	want(backup.DSN(), epoch.First, epoch.Switch)
 
 	standby.Exec("CREATE DATABASE dump TEMPLATE postgres")
-	want(strings.NewReplacer("dbname=postgres", "dbname=dump", "/postgres?", "/dump?").Replace(standby.DSN()), epoch.First, epoch.Failover, epoch.Switch)
+	want(strings.NewReplacer("dbname=postgres", "dbname=dump", "/postgres?", "/dump?").Replace(standby.DSN()), epoch.First, epoch.Failover,
+		epoch.Switch)
 }

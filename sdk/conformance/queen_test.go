@@ -18,7 +18,7 @@ func TestQueenSDK(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Parallel()
+	// Not parallel, because its subtests are: see stack.ReserveCore.
 	standard, enforcing := newServer(t), newServer(t, "QUEENGATE_BROKER_ENFORCE_RETRY_DELAY=true")
 
 	all := []string{"0.15.0", "1.3.0", "2.6.0"}

@@ -173,5 +173,7 @@ func TestAdminKeyLifecycle(t *testing.T) {
 	if list := op.get(keys); strings.Contains(string(list.body), "qk_") {
 		t.Errorf("the list holds a secret: %s", list.body)
 	}
-	testkit.Eventually(t, time.Minute, "the key's use to be recorded", func() bool { return op.get(keys+"/"+first.text("id")).text("last_used_at") != "" })
+	testkit.Eventually(t, time.Minute, "the key's use to be recorded", func() bool {
+		return op.get(keys+"/"+first.text("id")).text("last_used_at") != ""
+	})
 }

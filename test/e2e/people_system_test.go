@@ -33,7 +33,8 @@ func TestPeopleAreRemovedEverywhere(t *testing.T) {
 		t.Errorf("want the owner, and the colleague whose keys are valid; got %s", listed.body)
 	}
 
-	x.owner.want(200, "DELETE "+person+"?revoke_keys=true", nil).has(`{"clusters":[{"keys":[{"status":"revoked"}]},{"keys":[{"status":"revoked"}]}]}`)
+	x.owner.want(200, "DELETE "+person+"?revoke_keys=true", nil).
+		has(`{"clusters":[{"keys":[{"status":"revoked"}]},{"keys":[{"status":"revoked"}]}]}`)
 	for _, k := range keys {
 		k.awaitStatus(401, listQueues)
 	}
@@ -56,7 +57,8 @@ func TestPeopleWhoJoinAnotherTenantStayListedWithTheirKeys(t *testing.T) {
 	moved.enableTOTP()
 	moved.ownKey(other)
 
-	listed := x.owner.get(ownPeople+"?q="+x.email).has(`{"items":[{"user_id":%q,"left":true,"owner":false,"totp_enabled":false,"last_login_at":null,
+	listed := x.owner.get(ownPeople+"?q="+x.email).has(`{"items":[{"user_id":%q,"left":true,"owner":false,"totp_enabled":false,
+		"last_login_at":null,
 		"clusters":[{"slug":%q,"roles":[],"key_count":1},{"slug":%q,"roles":[],"key_count":1}]}]}`, id, x.prod, x.staging)
 	if bytes.Contains(listed.body, []byte("billing")) || bytes.Contains(listed.body, []byte("owner_since")) {
 		t.Errorf("the list shows rights in another tenant: %s", listed.body)
@@ -77,6 +79,7 @@ func TestPeopleKeepEverythingIfARemovalIsRefused(t *testing.T) {
 	x.op.want(409, "DELETE /tenants/"+x.prod+"/people/"+x.ownerEmail+"?revoke_keys=true", nil) // the last admin of staging
 	x.owner.get(ownPeople + "/" + x.ownerEmail).has(`{"clusters":[{"roles":["admin"],"keys":[{"status":"active"}]},{"roles":["admin"]}]}`)
 
-	x.op.exec(t, "UPDATE queengate.sessions SET created_at = now() - interval '6 minutes' WHERE user_id = $1", x.owner.get("/auth/me").text("user_id"))
+	x.op.exec(t, "UPDATE queengate.sessions SET created_at = now() - interval '6 minutes' WHERE user_id = $1",
+		x.owner.get("/auth/me").text("user_id"))
 	x.owner.want(403, "DELETE "+ownPeople+"/"+x.email, nil).has(`{"code":"fresh_login_required"}`)
 }

@@ -33,5 +33,7 @@ func TestDeadLettersCountAsStorageAndNeverStopAConsumer(t *testing.T) {
 	c.wantRetained(t, before+deadLetter)
 	app.want(200, "DELETE /api/v1/dlq?queue=q", nil)
 	c.wantRetained(t, before-deadLetter)
-	testkit.Eventually(t, time.Minute, "pushes to resume", func() bool { return app.do("POST /api/v1/push", items("other", "p", "b", 1)).status == 201 })
+	testkit.Eventually(t, time.Minute, "pushes to resume", func() bool {
+		return app.do("POST /api/v1/push", items("other", "p", "b", 1)).status == 201
+	})
 }

@@ -25,7 +25,8 @@ func TestScopedTokensUseNeitherRateNorUsage(t *testing.T) {
 	token.want(200, configureRoute, `{"queue": "orders"}`)
 	token.want(200, "PUT /api/v1/schedules/nightly", nightlySchedule)
 	token.want(403, configureRoute, `{"queue": "second"}`).has(`{"limit": {"name": "queues"}}`)
-	token.want(403, configureRoute, `{"queue": "orders", "retentionEnabled": true, "retentionSeconds": 61}`).has(`{"limit": {"name": "retention"}}`)
+	token.want(403, configureRoute,
+		`{"queue": "orders", "retentionEnabled": true, "retentionSeconds": 61}`).has(`{"limit": {"name": "retention"}}`)
 
 	// The gateway refuses this query without a database. Many run at once, so that even a busy machine exceeds the rate.
 	testkit.Eventually(t, testkit.Patience, "the token's own limit", func() bool {

@@ -11,7 +11,9 @@ import (
 )
 
 func TestAChangeThatMakesNoTermWorseNeverRaisesABill(t *testing.T) {
-	compareBills(t, func(g generator, current event) []event { return []event{g.improve(current)} }, func(seed int, without, with map[string]string) {
+	compareBills(t, func(g generator, current event) []event {
+		return []event{g.improve(current)}
+	}, func(seed int, without, with map[string]string) {
 		for key, amount := range with {
 			if money.Compare(amount, without[key]) > 0 {
 				t.Errorf("seed %d: %s rose from %s to %s", seed, key, cmp.Or(without[key], "nothing"), amount)

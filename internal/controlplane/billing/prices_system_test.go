@@ -28,7 +28,8 @@ func TestStatementsAreExactWhateverHappensDuringAPriceChange(t *testing.T) {
 		{event: "delete_tenant(tenant_id, true)", total: "41.00"},
 	}
 	for i := range cases {
-		cases[i].cluster = get[uuid.UUID](w, "SELECT queengate.bootstrap_tenant($1, NULL, $1, 'dev', 'eu', $1 || '@example.com') ->> 'cluster_id'", fmt.Sprint("t", i))
+		cases[i].cluster = get[uuid.UUID](w,
+			"SELECT queengate.bootstrap_tenant($1, NULL, $1, 'dev', 'eu', $1 || '@example.com') ->> 'cluster_id'", fmt.Sprint("t", i))
 	}
 	w.exec("UPDATE queengate.webhooks SET events = '{}'")
 	for _, step := range []struct{ day, sql string }{
@@ -57,7 +58,8 @@ func TestStatementsAreExactWhateverHappensDuringAPriceChange(t *testing.T) {
 	w.exec("BEGIN; SELECT queengate.apply_price_changes(); ROLLBACK") // a gateway dies
 	w.closeAt(w.date("2040-07-01 00:05"))
 	// The routine refuses too, whatever its caller has checked.
-	_, err := w.pool.Exec(t.Context(), "SELECT queengate.close_billing_month(tenant_id, '2040-06', 'UTC', '2040-07-01Z', '[]') FROM queengate.billing_accounts")
+	_, err := w.pool.Exec(t.Context(),
+		"SELECT queengate.close_billing_month(tenant_id, '2040-06', 'UTC', '2040-07-01Z', '[]') FROM queengate.billing_accounts")
 	if pg.State(err) != "55000" || len(w.statements()) > 0 {
 		t.Fatalf("the month was closed during the price change: %v", err)
 	}
@@ -69,7 +71,8 @@ func TestStatementsAreExactWhateverHappensDuringAPriceChange(t *testing.T) {
 
 	for i, c := range cases {
 		got := get[string](w, `SELECT concat_ws(' ', total, (SELECT count(*) FROM queengate.operations
-			WHERE tenant_id = s.tenant_id AND action = 'price_changed' AND actor_id = 'ada')) FROM queengate.statements s WHERE tenant = $1`, fmt.Sprint("t", i))
+			WHERE tenant_id = s.tenant_id AND action = 'price_changed' AND actor_id = 'ada')) FROM queengate.statements s WHERE tenant = $1`,
+			fmt.Sprint("t", i))
 		if got != c.total+" 2" {
 			t.Errorf("%s: the total and the audit entries are %s, want %s and 2", c.event, got, c.total)
 		}

@@ -39,11 +39,13 @@ func TestPruningKeepsImportantNews(t *testing.T) {
 	s.raise("failing_jobs", "Open")
 	s.store("Open", "open")
 	s.raiseIn("staging", "failing_jobs", "Other cluster", "outcome", "recovered")
-	s.query(`SELECT queengate.queue_finding_mail($1, 'problems', 'finding.resolved', '{"summary":"Noise"}') FROM generate_series(1, 205)`, s.acme)
+	s.query(`SELECT queengate.queue_finding_mail($1, 'problems', 'finding.resolved', '{"summary":"Noise"}') FROM generate_series(1, 205)`,
+		s.acme)
 	keptAfter := func(age string) []string {
 		s.query("UPDATE queengate.mail_queue SET created_at = now() - $1::interval RETURNING ''", age)
 		s.query("SELECT queengate.prune_mail()")
-		return s.query("SELECT count(*) || ' ' || (data->>'summary') FROM queengate.mail_queue WHERE email LIKE 'ann@%' GROUP BY data->>'summary' ORDER BY min(id)")
+		return s.query("SELECT count(*) || ' ' || (data->>'summary') FROM queengate.mail_queue WHERE email LIKE 'ann@%' " +
+			"GROUP BY data->>'summary' ORDER BY min(id)")
 	}
 	wantRows(t, keptAfter("6 days"), "1 First of its kind", "1 Lost", "1 Open", "1 Other cluster", "200 Noise")
 	wantRows(t, keptAfter("8 days"), "1 Open")

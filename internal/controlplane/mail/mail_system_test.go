@@ -45,14 +45,16 @@ func TestStatementsAreMailedEvenAfterTheTenantIsGone(t *testing.T) {
 		t.Helper()
 		month := s.query("SELECT to_char(month, 'YYYY-MM') FROM queengate.billing_accounts WHERE tenant_id = $1", tenant)[0]
 		s.query(`SELECT queengate.close_billing_month($1, $2, 'UTC', now(), '[{"currency":"EUR","total":9.00,"lines":[
-			{"kind":"fee","cluster":"acme","plan":"free","amount":"9.00","from":"2030-01-01T00:00:00Z","to":"2030-01-09T10:00:00Z"}]}]')`, tenant, month)
+			{"kind":"fee","cluster":"acme","plan":"free","amount":"9.00","from":"2030-01-01T00:00:00Z","to":"2030-01-09T10:00:00Z"}]}]')`, tenant,
+			month)
 		m := s.wantMail("ann: Your Queengate statement for " + month)
 		if !strings.HasPrefix(m.Body, "acme: The statement for "+month+" is ready, with a total of 9.00 EUR.\n") {
 			t.Errorf("got:\n%s", m.Body)
 		}
 		return m
 	}
-	const link, line = "https://queues.example/dashboard/billing/detail?id=", "acme, plan free, fee: 9.00 EUR\nFrom 1 January 2030 at 00:00 UTC to 9 January 2030 at 10:00 UTC"
+	const link, line = "https://queues.example/dashboard/billing/detail?id=",
+		"acme, plan free, fee: 9.00 EUR\nFrom 1 January 2030 at 00:00 UTC to 9 January 2030 at 10:00 UTC"
 	if m := issue(); !strings.Contains(m.Body, link) || strings.Contains(m.Body, line) {
 		t.Errorf("want a link:\n%s", m.Body)
 	}
@@ -70,6 +72,7 @@ func TestStatementsAreMailedEvenAfterTheTenantIsGone(t *testing.T) {
 	if m := issue(); strings.Contains(m.Body, "https:") || !strings.Contains(m.Body, line) {
 		t.Errorf("want the items and no link:\n%s", m.Body)
 	}
-	s.query("SELECT queengate.close_billing_month(tenant_id, to_char(month, 'YYYY-MM'), 'UTC', now() + interval '62 days', '[]') FROM queengate.billing_accounts WHERE tenant_id = $1", tenant)
+	s.query("SELECT queengate.close_billing_month(tenant_id, to_char(month, 'YYYY-MM'), 'UTC', now() + interval '62 days', '[]') "+
+		"FROM queengate.billing_accounts WHERE tenant_id = $1", tenant)
 	wantRows(t, s.query("SELECT email FROM queengate.final_recipients"))
 }

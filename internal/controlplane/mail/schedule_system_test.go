@@ -56,7 +56,8 @@ func TestAClaimDoesNotReadAllStatements(t *testing.T) {
 		s.must(err)
 	}
 	var read int
-	s.must(tx.QueryRow(t.Context(), "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'mail_queue'").Scan(&read))
+	s.must(tx.QueryRow(t.Context(),
+		"SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relname = 'mail_queue'").Scan(&read))
 	if read == 0 || read > 300*claims {
 		t.Errorf("%d claims read %d events", claims, read)
 	}

@@ -82,7 +82,8 @@ func TestARemovedFounderHearsThatTheAccountIsClosed(t *testing.T) {
 
 func TestAFloodOfChangesIsBoundedAndHidesNothing(t *testing.T) {
 	s := newSecurityServer(t)
-	s.query("INSERT INTO queengate.mailboxes SELECT 'vic@example.com', unnest('{problems,account}'::text[]), now(), 0, 99, now() + '1 day' RETURNING ''")
+	s.query("INSERT INTO queengate.mailboxes SELECT 'vic@example.com', unnest('{problems,account}'::text[]), now(), 0, 99, " +
+		"now() + '1 day' RETURNING ''")
 	toggle := func() {
 		s.change("ann", "vic", "set_member_roles(c.id, u.id, '{producer}'), queengate.set_member_roles(c.id, u.id, '{viewer}')")
 	}
@@ -108,5 +109,6 @@ func TestAFloodOfChangesIsBoundedAndHidesNothing(t *testing.T) {
 	s.query(`INSERT INTO queengate.mail_queue (email, topic, type, data)
 		SELECT 'vic@example.com', 'security', 'cluster_role_granted', '{}' FROM generate_series(1, 300) RETURNING ''`)
 	s.query("SELECT queengate.prune_mail()")
-	wantRows(t, s.query("SELECT type || ' ' || count(*) FROM queengate.mail_queue GROUP BY type ORDER BY 1"), "cluster_role_granted 200", "password_changed 1")
+	wantRows(t, s.query("SELECT type || ' ' || count(*) FROM queengate.mail_queue GROUP BY type ORDER BY 1"), "cluster_role_granted 200",
+		"password_changed 1")
 }

@@ -53,7 +53,8 @@ func TestSuspensionAndDeletionHaveTheirOwnSubjects(t *testing.T) {
 		return s.wantMail("ann: " + subject)
 	}
 	after("set_cluster_status(id, 'suspended')", "acme is suspended")
-	if m := after("set_cluster_status(id, 'push_blocked')", "acme is closed to pushes, and 1 more update"); !strings.Contains(m.Body, "The cluster is no longer suspended.") {
+	if m := after("set_cluster_status(id, 'push_blocked')", "acme is closed to pushes, and 1 more update"); !strings.Contains(m.Body,
+		"The cluster is no longer suspended.") {
 		t.Errorf("got:\n%s", m.Body)
 	}
 	after("set_cluster_status(id, 'active')", "acme: The cluster is active again")
@@ -61,7 +62,8 @@ func TestSuspensionAndDeletionHaveTheirOwnSubjects(t *testing.T) {
 	after("undo_deletion(tenant_id, id)", "acme: The cluster is no longer scheduled for deletion")
 
 	m := after("schedule_deletion(tenant_id, NULL)", "acme: The account has been closed") // which has two clusters
-	if strings.Count(m.Body, "will be deleted on") != 1 || !strings.Contains(m.Body, "reopens it.\nhttps://queues.example/dashboard/organization?cluster=") {
+	if strings.Count(m.Body, "will be deleted on") != 1 ||
+		!strings.Contains(m.Body, "reopens it.\nhttps://queues.example/dashboard/organization?cluster=") {
 		t.Errorf("want one sentence, and the link to Organization:\n%s", m.Body)
 	}
 	after("undo_deletion(tenant_id, NULL)", "acme: The account has been reopened")

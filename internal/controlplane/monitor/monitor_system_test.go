@@ -32,7 +32,8 @@ func TestLastingProblemIsReportedOnceAndAgainWhenItEnds(t *testing.T) {
 	c.groups = ""
 	c.pass(6, gateways...)
 	own.want(summaries, opened, "finding.resolved Jobs in q are no longer failing for g")
-	if ids := c.query("SELECT DISTINCT data->>'finding_id' FROM queengate.webhook_deliveries WHERE data::text NOT LIKE '%4111%'"); len(ids) != 1 {
+	if ids := c.query("SELECT DISTINCT data->>'finding_id' FROM queengate.webhook_deliveries " +
+		"WHERE data::text NOT LIKE '%4111%'"); len(ids) != 1 {
 		t.Errorf("want one finding id and no error text in the events, got %q", ids)
 	}
 	rival.want("type")
@@ -75,7 +76,8 @@ func TestQuietClustersAreNotRead(t *testing.T) {
 
 	// A new group fails on old messages, which changes no storage. Their backlog is then read at growing intervals.
 	c.groups, c.queues = failingGroup, `{"name":"q","messages":{"deadLetter":1,"pending":2}}`
-	c.query(`INSERT INTO queengate.usage VALUES ($1, 'minute', now() AT TIME ZONE 'UTC' - interval '1 minute', $1, 'pop', 0, 1, 0, 0, 0, 2, 0, 0, 0, 0) RETURNING ''`, c.acme)
+	c.query(`INSERT INTO queengate.usage VALUES ($1, 'minute', now() AT TIME ZONE 'UTC' - interval '1 minute', $1, 'pop', 0, 1, 0, 0, 0, `+
+		`2, 0, 0, 0, 0) RETURNING ''`, c.acme)
 	c.pass(1, w)
 	c.query("DELETE FROM queengate.usage RETURNING ''")
 	c.pass(40, w)
@@ -87,7 +89,8 @@ func TestQuietClustersAreNotRead(t *testing.T) {
 
 func TestReadingsAndFindingsAreBounded(t *testing.T) {
 	c := newWorld(t)
-	c.query("SELECT queengate.create_cluster((queengate.cluster($1)).tenant_id, 'c' || n, 'free', 'eu') FROM generate_series(1, 130) n", c.rival)
+	c.query("SELECT queengate.create_cluster((queengate.cluster($1)).tenant_id, 'c' || n, 'free', 'eu') FROM generate_series(1, 130) n",
+		c.rival)
 	operator, w := c.hook(nil), c.gateway()
 	for i := range maxPresent + 5 {
 		c.queues += `{"name":"` + strings.Repeat("q", i+1) + `","messages":{"deadLetter":1}},`

@@ -64,7 +64,8 @@ func TestFindingIsReportedAgainWhenItGetsWorse(t *testing.T) {
 		w.queues = deadLetters(n)
 		w.pass(4, m)
 	}
-	h.take("data->>'summary'", "1 dead letter to review in q", "61 dead letters to review in q; this has grown at least tenfold", "20 dead letters to review in q; this has grown at least tenfold")
+	h.take("data->>'summary'", "1 dead letter to review in q", "61 dead letters to review in q; this has grown at least tenfold",
+		"20 dead letters to review in q; this has grown at least tenfold")
 
 	w.query(addSchedule, w.acme)
 	for _, status := range []string{"retrying", "skipped", "retrying", "skipped"} {
