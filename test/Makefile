@@ -103,7 +103,7 @@ long-setup: test-setup bin/kafka-tools/.packages
 long-setup: bin/keycloak/.packages bin/oauth/.packages $(OAUTH)/node_modules/.packages
 
 smoke-setup: $(WEB)/node_modules/.all-packages sdk-setup
-	@scripts/need.sh postgres redis
+	@scripts/need.sh postgres redis knot
 
 # What the gate needs.
 ci-setup: smoke-setup $(APPS)/node_modules/.packages
