@@ -17,7 +17,7 @@ LAST_RELEASE := $(lastword $(shell tail -n 1 scripts/releases.txt))
 ARGS ?=
 
 .PHONY: FORCE help build dashboard manual sdk-packages need-node run install dist
-.PHONY: test test/rest test/changed check lint fmt generate test/help
+.PHONY: test test/rest test/changed check lint lint-go lint-others fmt generate test/help
 
 # With -trimpath, all checkouts share Go's build cache. Checks get the flags of the tests, and share their packages.
 GOFLAGS := $(shell go env GOFLAGS)
@@ -132,13 +132,19 @@ check: ## the gate, which every change must pass; docs/testing.md has the releas
 	.ci/run
 
 lint: $(WEB)/node_modules/.all-packages $(APPS)/app.js ## vet, staticcheck, golangci-lint (on changed lines), tsc, ESLint, Prettier, flake8 and mypy
-	scripts/npm-check.sh $(WEB)
 	@scripts/need.sh node20 python-lint
+	@$(MAKE) --no-print-directory -j2 lint-go lint-others
+
+# Most of these linters use one core, so they run beside those of Go.
+lint-others:
+	scripts/npm-check.sh $(WEB)
 	scripts/npm-check.sh $(TS)
 	$(TS)/node_modules/.bin/prettier --config $(TS)/package.json --check sdk/packaging/*.mjs
 	cd $(APPS) && PATH="$(CURDIR)/$(TS)/node_modules/.bin:$$PATH" && eslint -c "$(CURDIR)/$(TS)/eslint.config.js" *.ts && prettier --check *.ts
 	PYTHON_MODULES=flake8 scripts/python.sh -m flake8 $$(git ls-files --cached --others --exclude-standard '*.py')
 	PYTHON_MODULES=mypy scripts/python.sh -m mypy --strict --config-file sdk/python/mypy.ini sdk/python/queengate
+
+lint-go:
 	go vet -tags $(ALL_TAGS) ./...
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
 	scripts/golangci-lint.sh run --new-from-rev $(LAST_RELEASE) ./...
