@@ -370,33 +370,30 @@ func TestNoFaultNoRefusal(t *testing.T) {
 }
 
 func TestFirstRefusalInOrderWins(t *testing.T) {
-	t.Parallel()
-	pairs := 0
-	for i, first := range faults {
-		for _, second := range faults[i+1:] {
-			if first.bucket != "" && first.bucket == second.bucket {
-				continue
-			}
-			for _, cost := range first.costs {
-				if !slices.Contains(second.costs, cost) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, names *fakeLister) {
+		pairs := 0
+		for i, first := range faults {
+			for _, second := range faults[i+1:] {
+				if first.bucket != "" && first.bucket == second.bucket {
 					continue
 				}
-				pairs++
-				t.Run(fmt.Sprintf("%s before %s/%d", first.name, second.name, cost), func(t *testing.T) {
-					conformEach(t, func(t *testing.T, newLedger newLedger) {
-						names := new(fakeLister)
-						g := newLedger(t, names)
-						// The order in which faults come about must not matter.
+				for _, cost := range first.costs {
+					if !slices.Contains(second.costs, cost) {
+						continue
+					}
+					pairs++
+					t.Run(fmt.Sprintf("%s before %s/%d", first.name, second.name, cost), func(t *testing.T) {
+						// Each pair has a cluster of its own. The order in which faults come about must not matter.
 						c, req := provoke(t, g, names, cost, second, first)
 						_ = refused(t, g, c, req, start, first.code, first.limit)
 					})
-				})
+				}
 			}
 		}
-	}
-	if pairs < 45 {
-		t.Fatalf("only %d pairs were generated", pairs)
-	}
+		if pairs < 45 {
+			t.Fatalf("only %d pairs were generated", pairs)
+		}
+	})
 }
 
 func TestZeroIsBlockedForEver(t *testing.T) {
