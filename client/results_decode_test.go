@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // wantSameDecoding compares a decoder with encoding/json on a body, on each of its prefixes and on some odd bodies.
@@ -24,6 +26,7 @@ func wantSameDecoding[T any](t *testing.T, body []byte, odd []string, decode fun
 }
 
 func TestResultsDecodeAsWithEncodingJSON(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	oddLists := []string{

@@ -15,6 +15,7 @@ import (
 
 	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 func TestWatermarkAvoidsTheDuplicateSearch(t *testing.T) {
@@ -220,6 +221,7 @@ func TestCacheLoadDoesNotBlockOtherPartitions(t *testing.T) {
 }
 
 func TestTheCacheStaysWithinItsBound(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 100_000
@@ -254,6 +256,7 @@ func TestTheCacheStaysWithinItsBound(t *testing.T) {
 }
 
 func TestAPartitionLargerThanTheCacheIsLoadedOnce(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
@@ -383,6 +386,7 @@ func TestProbableDuplicatesAreNotStarved(t *testing.T) {
 }
 
 func TestCacheChargesAnAlwaysBusyPartition(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 30_000

@@ -95,6 +95,7 @@ func TestABrokerStartsWithoutItsDatabase(t *testing.T) {
 }
 
 func TestABrokerBringsTheSchemaUpToDateWhenAskedTo(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	addr := freeAddr(t)
 	part(t, []string{

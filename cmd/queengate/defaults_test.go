@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
@@ -18,6 +19,7 @@ func remoteDSN(server *pgtest.Server) string {
 }
 
 func TestCheckConfigNamesEveryLineToChange(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	postgres := "postgres: {dsn: '" + remoteDSN(pgtest.NewServer(t, nil)) + "'}\n"
 	for _, c := range []struct {
@@ -50,6 +52,7 @@ func TestCheckConfigNamesEveryLineToChange(t *testing.T) {
 }
 
 func TestNoCommandLogsInToAnUnverifiedDatabase(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	keys, err := datadir.Open(t.TempDir())

@@ -21,6 +21,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
@@ -106,6 +107,7 @@ func TestUnusableMaterialStopsTheStart(t *testing.T) {
 
 // TestABrokerServesClientsOfItsOwn runs the real command: a secret and a set of keys behind an address at once.
 func TestABrokerServesClientsOfItsOwn(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	dsn := pgtest.DSN(t) // an empty database
 	pub, priv, err := ed25519.GenerateKey(nil)

@@ -59,6 +59,7 @@ func part(t *testing.T, environ []string, args ...string) {
 }
 
 func TestThePartsServeApart(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	dsn := pgtest.DSN(t) // an empty database
 	keys := t.TempDir()

@@ -37,6 +37,7 @@ func databaseWith(t *testing.T, sql string, sets ...migrations.Set) (dsn string,
 }
 
 func TestCommandsLeaveQueensDatabaseUnchanged(t *testing.T) {
+	testkit.SkipIfShort(t)
 	t.Parallel()
 	keys, err := datadir.Open(t.TempDir())
 	if err != nil {
