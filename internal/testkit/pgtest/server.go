@@ -197,11 +197,15 @@ func (s *Server) Thaw() { s.signal(syscall.SIGCONT) }
 
 func (s *Server) signal(sig syscall.Signal) {
 	s.t.Helper()
-	// The parent first: a frozen one makes no children, and a child that is thawed first is not missed.
-	for _, pid := range append([]int{s.proc.Process.Pid}, s.children()...) {
+	send := func(pid int) {
 		if err := syscall.Kill(pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 			s.t.Fatal(err)
 		}
+	}
+	// The parent gets the signal before its children are listed, or it could start one that is missed.
+	send(s.proc.Process.Pid)
+	for _, pid := range s.children() {
+		send(pid)
 	}
 }
 
