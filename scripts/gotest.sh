@@ -35,7 +35,7 @@ test_files() {
 
 export TEST_SEED=${TEST_SEED:-1}
 export RAPID_SEED=${RAPID_SEED:-$TEST_SEED}
-flags=(-vet=off -ldflags=-s -timeout 50m)
+flags=(-vet=off -ldflags=-s -timeout 2h) # the tests of a package also wait for cores that other packages hold
 [ "$TEST_SEED" = 1 ] || flags+=(-shuffle="$TEST_SEED")
 files=$(test_files "$helpers")
 if [ "$group" != default ]; then

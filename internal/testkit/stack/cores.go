@@ -31,7 +31,7 @@ func ReserveCore(t testing.TB) {
 	}
 	parallel := flag.Lookup("test.parallel").Value.(flag.Getter).Get().(int)
 	began := time.Now()
-	testkit.Eventually(t, 20*time.Minute, "a free core", func() bool {
+	testkit.Eventually(t, time.Hour, "a free core", func() bool {
 		return cores.take(t.Name(), parallel, func() bool { return lockCore(t) })
 	})
 	t.Logf("waited %.0f s for a core", time.Since(began).Seconds())
