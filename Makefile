@@ -122,7 +122,7 @@ test: ## the quick tests of the gateway and the broker, which need only Go, Post
 	@echo "Compiling and running the tests. The first run takes several minutes; later runs reuse its results."
 	@PACKAGES="$(or $(PACKAGES),$(QUICK_PACKAGES))" $(PROGRESS) "compiling and running the tests" $(GOTEST) default $(SHORT) -p 3 -parallel 4 $(ARGS)
 
-test/rest: $(if $(PACKAGES),,rel-test) ## the whole default group: all packages, with their slow tests; PACKAGES=./quota selects some
+test/rest: ## the whole default group: all packages, with their slow tests; PACKAGES=./quota selects some
 	@$(MAKE) --no-print-directory test PACKAGES="$(or $(PACKAGES),./...)" SHORT=
 
 test/changed: ## the system tests of the areas that have changed; SINCE=COMMIT or AREAS="kafka sdk" selects others

@@ -109,9 +109,9 @@ smoke-setup: $(WEB)/node_modules/.all-packages sdk-setup
 ci-setup: smoke-setup $(APPS)/node_modules/.packages
 	@scripts/need.sh cc chromium kafka python-lint
 
-test/all: test/rest test/system test/long ## all three groups, with the SDK, client and browser tests
+test/all: test/rest rel-test test/system test/long ## all three groups, with the SDK, client and browser tests
 
-test/go: test/rest test/system-go test/long-go ## the same without the browser tests
+test/go: test/rest rel-test test/system-go test/long-go ## the same without the browser tests
 
 test/race: ## the default group with the race detector
 	@scripts/need.sh postgres redis cc

@@ -83,7 +83,8 @@ func TestReleaseCheckAndFullRunHaveWhatTheGateLacks(t *testing.T) {
 		return strings.Fields(shellInCheckout(t, "TEST_SEED= DRY_RUN=1 .ci/run "+mode))
 	}
 	release, all := steps("release"), steps("all")
-	beyondTheGate := strings.Fields("test/race test/system compat rel-ci test/long test/postgres18 rel rel-jobs rel-gateway rel-kafka")
+	beyondTheGate := strings.Fields(`test/race test/system compat rel-test rel-ci test/long test/postgres18
+		rel rel-jobs rel-gateway rel-kafka`)
 	for _, step := range append(steps(""), beyondTheGate...) {
 		if !slices.Contains(release, step) {
 			t.Errorf("the release check lacks %s", step)
