@@ -35,7 +35,7 @@ func TestErrorsAndWarningsLinkToTheManualIfItIsServed(t *testing.T) {
 				t.Errorf("a response without warnings has the link %s", link)
 			}
 		}
-		if link := w.ask(w.push(aPush, "Idempotency-Key: 5")).Header.Get("Link"); (link == warningsLink) != served {
+		if link := w.ask(w.push(aPush, "X-Queen-Colour: 5")).Header.Get("Link"); (link == warningsLink) != served {
 			t.Errorf("manual served: %v: a response with a warning has the link %q", served, link)
 		}
 	}

@@ -107,9 +107,41 @@ func TestKnownMistakesAreRefused(t *testing.T) {
 	}
 }
 
+func TestIdempotencyKeyIsRefusedIfARepeatWouldBeStored(t *testing.T) {
+	const plain, withID = `{"queue":"q","payload":1}`, `{"queue":"q","payload":1,"transactionId":"a"}`
+	cycle := strings.TrimPrefix(cycleOf, "POST /streams/v1/cycle ") + `"consumer_group":"g","push_items":[`
+	for _, tt := range []struct {
+		op      Op
+		body    string
+		refused bool
+	}{
+		{OpPush, `{"items":[` + plain + `]}`, true},
+		{OpPush, `{"items":[` + withID + `,` + plain + `]}`, true},
+		{OpPush, `{"items":[{"queue":"q","payload":1,"transactionId":""}]}`, true},
+		{OpPush, `{"items":[` + withID + `]}`, false},
+		{OpPush, `{"items":[` + plain + `,`, false}, // the scan names this fault
+		{OpTransaction, `{"operations":[{"type":"push","items":[` + plain + `]}]}`, true},
+		{OpTransaction, `{"operations":[{"type":"push","items":[` + withID + `]}]}`, false},
+		{OpTransaction, `{"operations":[{"type":"ack","transactionId":"t","partitionId":"p"}]}`, false},
+		{OpStreamCycle, cycle + plain + `]}`, true},
+		{OpStreamCycle, cycle + withID + `]}`, false},
+		{OpEphemeralPush, `{"queue":"q","messages":[{"payload":1}]}`, true},
+		{OpTimers, `[{"op":"push","queue":"q","txn":"t","payload":"MQ==","delayMs":1}]`, false},
+		{OpAck, `{"transactionId":"t","partitionId":"p"}`, false},
+	} {
+		for _, header := range []string{"Idempotency-Key", "x-idempotency-key"} {
+			var p Parser
+			err := p.CheckRequest(&specs[tt.op].Route, []byte(header+": 1\r\n"), nil, []byte(tt.body))
+			if (err != nil) != tt.refused || (len(p.Warnings()) == 0) != tt.refused || err != nil && !strings.Contains(err.Error(), header) {
+				t.Errorf("%s with %s: got %v and the warnings %q, want refused: %t", tt.body, header, err, p.Warnings(), tt.refused)
+			}
+		}
+	}
+}
+
 func TestHeadersThatAskForOtherJobsAreRefused(t *testing.T) {
 	for header, refused := range map[string]bool{
-		"X-Delay: 5000": true, "X-Queen-Consumer-Group: g": true, "X-Delay: 0": false, "Idempotency-Key: 1": false, "X-Queen-Foo: 1": false,
+		"X-Delay: 5000": true, "X-Queen-Consumer-Group: g": true, "X-Delay: 0": false, "X-Queen-Foo: 1": false,
 	} {
 		if err := new(Parser).CheckRequest(&specs[OpPush].Route, []byte(header+"\r\n"), nil, nil); (err != nil) != refused {
 			t.Errorf("%s: got %v, want refused: %t", header, err, refused)

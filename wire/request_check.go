@@ -29,7 +29,7 @@ func (p *Parser) checkRequest(r *Route, headers, query, body []byte) error {
 	for line := range bytes.Lines(headers) {
 		if first := lowerASCII(line[0]); first == 'i' || first == 'x' {
 			name, value, _ := bytes.Cut(line, []byte{':'})
-			if err := p.checkHeader(r, name, value); err != nil {
+			if err := p.checkHeader(r, name, value, body); err != nil {
 				return err
 			}
 		}
@@ -68,12 +68,19 @@ func misplaced(r *Route, name, value []byte) bool {
 }
 
 // checkHeader looks only at headers that ask for some behaviour, because proxies and libraries add many others.
-func (p *Parser) checkHeader(r *Route, name, value []byte) error {
+func (p *Parser) checkHeader(r *Route, name, value, body []byte) error {
 	const optionFix = "options belong in the query or the body"
+	const idFix = "to make a push safe to repeat, give each item a transactionId"
 	is := func(header string) bool { return len(name) == len(header) && bytes.EqualFold(name, []byte(header)) }
 	switch {
 	case is("Idempotency-Key"), is("X-Idempotency-Key"):
-		p.ignored("header", name, "to make a push safe to repeat, give each item a transactionId")
+		if r.Op == OpEphemeralPush {
+			return Errorf(InvalidRequest, "%s", notSupported("header", name, "an ephemeral queue stores every repeat of a push"))
+		}
+		if pushesWithoutID(r.Op, body) {
+			return Errorf(InvalidRequest, "%s", notSupported("header", name, idFix))
+		}
+		p.ignored("header", name, idFix)
 	case is("X-Delay"):
 		if misplaced(r, []byte("delay"), bytes.TrimSpace(value)) {
 			return Errorf(InvalidRequest, "%s", notSupported("header", name, delayFix))
@@ -96,6 +103,28 @@ func (p *Parser) checkHeader(r *Route, name, value []byte) error {
 		p.ignored("header", name, optionFix)
 	}
 	return nil
+}
+
+// pushesWithoutID reports whether a request has an item that a repeat would store again. A timer always has an id. A malformed
+// body is left to the route's own scan, which refuses it.
+func pushesWithoutID(op Op, body []byte) bool {
+	var pushes []TransactionPush
+	switch op {
+	case OpPush:
+		found := false
+		err := ScanPush(body, func(_ int, item PushItem) error {
+			found = found || len(item.TransactionID) == 0
+			return nil
+		})
+		return found && err == nil
+	case OpTransaction:
+		transaction, _ := ScanTransaction(body)
+		pushes = transaction.Pushes
+	case OpStreamCycle:
+		cycle, _ := noWarnings.ScanCycle(body)
+		pushes = cycle.Pushes
+	}
+	return slices.ContainsFunc(pushes, func(push TransactionPush) bool { return len(push.TransactionID) == 0 })
 }
 
 const queryParameter = "query parameter"
