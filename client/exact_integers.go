@@ -1,0 +1,121 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// unmarshalExact is json.Unmarshal, but it does not round the integers that it stores in interface values.
+func unmarshalExact(text []byte, v any) error {
+	if v == nil || !holdsInterface(reflect.TypeOf(v)) || !hasLongNumber(text) || !json.Valid(text) {
+		return json.Unmarshal(text, v)
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	err := decoder.Decode(v)
+	restoreFloats(reflect.ValueOf(v))
+	return err
+}
+
+// hasLongNumber reports whether text has 16 digits in a row. A float64 keeps every shorter integer.
+func hasLongNumber(text []byte) bool {
+	digits := 0
+	for _, c := range text {
+		if c < '0' || c > '9' {
+			digits = 0
+		} else if digits++; digits == 16 {
+			return true
+		}
+	}
+	return false
+}
+
+var typesWithInterface sync.Map // reflect.Type to bool
+
+// holdsInterface reports whether encoding/json can store an interface value in a value of this type.
+func holdsInterface(t reflect.Type) bool {
+	holds, known := typesWithInterface.Load(t)
+	if !known {
+		holds = findInterface(t, nil)
+		typesWithInterface.Store(t, holds)
+	}
+	return holds.(bool)
+}
+
+func findInterface(t reflect.Type, outer []reflect.Type) bool {
+	if slices.Contains(outer, t) || reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
+		return false
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return findInterface(t.Elem(), append(outer, t))
+	case reflect.Struct:
+		for field := range t.Fields() {
+			if isDecoded(field) && findInterface(field.Type, append(outer, t)) {
+				return true
+			}
+		}
+	}
+	return t.Kind() == reflect.Interface
+}
+
+func isDecoded(field reflect.StructField) bool {
+	embedsStruct := field.Anonymous && (field.Type.Kind() == reflect.Struct || field.Type.Kind() == reflect.Pointer)
+	return (field.IsExported() || embedsStruct) && field.Tag.Get("json") != "-"
+}
+
+// restoreFloats turns the json.Numbers in the interface values of v into float64, if that does not change them.
+func restoreFloats(v reflect.Value) {
+	if !v.IsValid() || !holdsInterface(v.Type()) {
+		return
+	}
+	switch v.Kind() {
+	case reflect.Interface, reflect.Pointer:
+		if v.CanSet() && !v.IsNil() && v.Elem().Type() == reflect.TypeFor[json.Number]() {
+			v.Set(reflect.ValueOf(floatIfExact(v.Elem().String())))
+			return
+		}
+		restoreFloats(v.Elem())
+	case reflect.Slice, reflect.Array:
+		for i := range v.Len() {
+			restoreFloats(v.Index(i))
+		}
+	case reflect.Map:
+		element := reflect.New(v.Type().Elem()).Elem() // a map's own elements cannot be changed
+		for key, value := range v.Seq2() {
+			element.Set(value)
+			restoreFloats(element)
+			v.SetMapIndex(key, element)
+		}
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			if isDecoded(field) {
+				restoreFloats(value)
+			}
+		}
+	}
+}
+
+// floatIfExact returns a float64 unless that would change an integer's digits, or its value if it has up to 64 bits. Beyond
+// those, digits that a float64 prints are what a producer's float64 has become.
+func floatIfExact(number string) any {
+	rounded, err := strconv.ParseFloat(number, 64)
+	if err != nil {
+		return json.Number(number)
+	}
+	if math.Abs(rounded) < 1<<53 || strings.ContainsAny(number, ".eE") {
+		return rounded
+	}
+	printed, _ := json.Marshal(rounded)
+	sameValue := strconv.FormatFloat(rounded, 'f', 0, 64) == number
+	if string(printed) == number && (sameValue || math.Abs(rounded) > 1<<64) {
+		return rounded
+	}
+	return json.Number(number)
+}
