@@ -7,7 +7,7 @@ const MIN_DIGITS = 16;
 let prefix: string | undefined;
 let marks = 0;
 
-/** Returns the string that stands for an integer. */
+/** Returns the string that stands for a JSON number. */
 export function mark(integer: bigint | string): string {
   prefix ??= `bigint-${crypto.randomUUID()}:`;
   marks++;
@@ -18,7 +18,7 @@ export function mark(integer: bigint | string): string {
 export function stringifyExact(value: unknown, replacer: (key: string, value: unknown) => unknown): string | undefined {
   const before = marks;
   const json = JSON.stringify(value, replacer);
-  return marks === before ? json : json.replace(new RegExp(`"${prefix}(-?\\d+)"`, 'g'), '$1');
+  return marks === before ? json : json.replace(new RegExp(`"${prefix}([-+.e\\d]+)"`, 'g'), '$1');
 }
 
 /** Is `JSON.parse`, but an integer whose value or digits a number would change becomes a `bigint`. */

@@ -23,6 +23,8 @@ function refuseLossyValue(this: Record<string, unknown>, key: string, value: unk
   if (typeof value === 'bigint') return mark(value);
   const loss = describeLoss(value, this, key);
   if (loss) throw new TypeError(key ? `${JSON.stringify(key)} is ${loss}` : `the value is ${loss}`);
+  // Plain digits would come back as a bigint. Smaller numbers keep them, since other languages read those as 64-bit integers.
+  if (typeof value === 'number' && Math.abs(value) >= 2 ** 64) return mark(value.toExponential());
   return value;
 }
 

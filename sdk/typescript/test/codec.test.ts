@@ -73,6 +73,7 @@ void it('decodes the values that it has encoded', () => {
     pick<() => unknown>(
       () => pick(9007199254740993n, 1850000000000000300n, -(10n ** 30n), 2n ** 64n),
       () => pick(0, 0.30000000000000004, 2 ** 53, 1e20, 1e21, null),
+      () => pick<unknown>(2 ** 64, 3.14159e20, -3.14159e20, 314159000000000000000n, 6.02214076e23),
       lookalike,
       () => (depth ? [value(depth - 1), value(depth - 1), value(depth - 1)] : []),
       () => (depth ? { [lookalike()]: value(depth - 1), ['__proto__']: value(depth - 1) } : {}),
@@ -81,4 +82,8 @@ void it('decodes the values that it has encoded', () => {
     const original = value(3);
     assert.deepEqual(parseExact(encode(original)), original);
   }
+});
+
+void it('writes an exponent only beyond 64 bits, so that other languages still read integers', () => {
+  assert.equal(encode([1.7e18, 3.14159e20]), '[1700000000000000000,3.14159e+20]');
 });
