@@ -104,7 +104,7 @@ func Parse(c Config) (*pgxpool.Config, error) {
 			return nil, ErrAddress
 		}
 	}
-	if err := setup.finish(&pc.ConnConfig.Config); err != nil {
+	if err := setup.finish(&pc.ConnConfig.Config, c.DSN); err != nil {
 		return nil, err
 	}
 	if c.MaxConn > 0 {

@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
@@ -174,6 +176,50 @@ func TestCertificateFiles(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestNewConnectionsReadTheCAFileAgain(t *testing.T) {
+	t.Parallel()
+	old, next := newAuthority(t), newAuthority(t)
+	cert, key := next.issue("localhost")
+	server := pgtest.NewServer(t, map[string]string{"server.crt": cert, "server.key": key}, "ssl=on")
+	for params, nameFits := range map[string]bool{
+		"host=localhost sslmode=verify-full": true,
+		"host=127.0.0.1 sslmode=verify-full": false,
+		"host=127.0.0.1 sslmode=verify-ca":   true,
+		"host=127.0.0.1 sslmode=require":     true,
+	} {
+		file := filepath.Join(t.TempDir(), "ca.crt")
+		write := func(text string) {
+			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write(old.PEM)
+		pc, err := pg.Parse(pg.Config{DSN: fmt.Sprintf("%s port=%d user=postgres dbname=postgres sslrootcert='%s'", params, server.Port, file)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, step := range []struct {
+			name, text string
+			trusted    bool
+		}{
+			{"before the rotation", old.PEM, false},
+			{"with both authorities", old.PEM + next.PEM, true},
+			{"while the file is being written", "", true},
+			{"after the server's authority was removed", old.PEM, false},
+			{"while the file is being written again", old.PEM[:100], false},
+		} {
+			write(step.text)
+			conn, err := pgconn.ConnectConfig(t.Context(), pc.ConnConfig.Config.Copy()) // as the sessions outside a pool do
+			if err == nil {
+				conn.Close(t.Context())
+			}
+			if want := step.trusted && nameFits; (err == nil) != want || pg.Away(err) {
+				t.Errorf("%s, %s: got %v, want a session: %t, and no outage", params, step.name, err, want)
+			}
+		}
+	}
 }
 
 func TestContradictionsAboutTLSAreRefusedWithoutQuotingTheAddress(t *testing.T) {
