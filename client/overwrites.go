@@ -31,6 +31,8 @@ type overwriteResult[R any] struct {
 	err   error
 }
 
+func (r overwriteResult[R]) unsent() bool { return errors.Is(r.err, errCallerLeft) }
+
 // writeNewest is writeTogether for overwrites, of which only the newest needs to be sent.
 func writeNewest[R any](ctx context.Context, c *Client, writes []resource, kind string, w overwrite[R]) (R, error) {
 	k := &orderedCall{writes: writes, kind: kind, write: w}

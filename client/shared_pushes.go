@@ -179,21 +179,23 @@ func (c *Client) sendPushes(token string, pushes []*sharedPush) {
 	}
 	var refusals streak
 	for len(taken) > 0 {
-		taken = c.attemptPushes(ctx, taken, &refusals)
+		taken = withoutAbandoned(c.attemptPushes(ctx, taken, &refusals))
 	}
 }
 
 // attemptPushes sends one request. After a 429 it waits, and returns the pushes to send again. All others get their result.
 func (c *Client) attemptPushes(ctx context.Context, pushes []*sharedPush, refusals *streak) (again []*sharedPush) {
-	items := make([]item, len(pushes))
+	items, callers := make([]item, len(pushes)), make([]context.Context, len(pushes))
 	for i, push := range pushes {
-		items[i] = push.item
+		items[i], callers[i] = push.item, push.ctx
 	}
 	job := c.withoutRetries().newPushJob(items, neverSplit)
-	job.run(ctx)
+	job.run(withCallers(ctx, callers))
 	var pause time.Duration
 	switch e := job.abort; {
 	case e == nil:
+	case errors.Is(e, errCallerLeft):
+		return pushes
 	case tooLarge(e):
 		c.pushes.refused.start(aloneAfterRefusal)
 	case e.Status == http.StatusTooManyRequests && c.waitOut == nil: // WaitOut needs each caller's context
@@ -215,7 +217,12 @@ func (c *Client) attemptPushes(ctx context.Context, pushes []*sharedPush, refusa
 	if len(again) > 0 {
 		sleep(ctx, pause)
 	}
-	return slices.DeleteFunc(again, func(push *sharedPush) bool {
+	return again
+}
+
+// withoutAbandoned ends the pushes whose callers have given up, and returns the others.
+func withoutAbandoned(pushes []*sharedPush) []*sharedPush {
+	return slices.DeleteFunc(pushes, func(push *sharedPush) bool {
 		abandoned := push.ctx.Err() != nil
 		if abandoned {
 			close(push.done)

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/http/httptrace"
+	"slices"
 	"sync/atomic"
 
 	"github.com/queengate/queengate/wire"
@@ -18,9 +19,17 @@ type sharedTurn struct {
 	results map[*orderedCall]any // readable after done is closed
 }
 
+// A writeResult is what one write of a turn has led to.
+type writeResult interface {
+	// unsent reports whether its request ended with errCallerLeft.
+	unsent() bool
+}
+
 // writeTogether sends k.write after the client's earlier writes to its resource. send returns a result for each write, in order.
 // It gets the caller's context if the write goes alone.
-func writeTogether[W, R any](ctx context.Context, c *Client, k *orderedCall, send func(context.Context, []W) []R) (result R, _ *Error) {
+func writeTogether[W any, R writeResult](
+	ctx context.Context, c *Client, k *orderedCall, send func(context.Context, []W) []R,
+) (result R, _ *Error) {
 	if !c.pushes.enabled || c.waitOut != nil || ctx.Err() != nil || httptrace.ContextClientTrace(ctx) != nil {
 		k.kind = "" // the request depends on the caller's context
 	}
@@ -35,18 +44,20 @@ func writeTogether[W, R any](ctx context.Context, c *Client, k *orderedCall, sen
 	}
 	select {
 	case <-turn.done:
-		return turn.results[k].(R), nil
+		if result, sent := turn.results[k].(R); sent {
+			return result, nil
+		}
 	case <-ctx.Done():
 		if turn.callers.Add(-1) == 0 {
 			turn.abort()
 			<-turn.done // no attempt may follow the next call's request
 		}
-		return result, &Error{Outcome: wire.OutcomeUnknown, Attempts: 1, cause: context.Cause(ctx)}
 	}
+	return result, &Error{Outcome: wire.OutcomeUnknown, Attempts: 1, cause: context.Cause(ctx)}
 }
 
 // shareTurn returns the turn that has taken k, or else starts one with the calls behind k. It returns nil if k is alone.
-func shareTurn[W, R any](c *Client, k *orderedCall, send func(context.Context, []W) []R) *sharedTurn {
+func shareTurn[W any, R writeResult](c *Client, k *orderedCall, send func(context.Context, []W) []R) *sharedTurn {
 	o := &c.writes
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -71,13 +82,28 @@ func shareTurn[W, R any](c *Client, k *orderedCall, send func(context.Context, [
 	go func() {
 		defer close(turn.done)
 		defer abort()
-		writes := make([]W, len(calls))
-		for i, call := range calls {
-			writes[i] = call.write.(W)
-		}
-		for i, result := range send(ctx, writes) {
-			turn.results[calls[i]] = result
-		}
+		sendForWaiting(ctx, calls, turn.results, send)
 	}()
 	return turn
+}
+
+// sendForWaiting sends the writes of the calls whose callers still wait, and records their results.
+func sendForWaiting[W any, R writeResult](
+	ctx context.Context, calls []*orderedCall, results map[*orderedCall]any, send func(context.Context, []W) []R,
+) {
+	for {
+		calls = slices.DeleteFunc(calls, func(call *orderedCall) bool { return call.caller.Err() != nil || results[call] != nil })
+		if len(calls) == 0 {
+			return
+		}
+		writes, callers := make([]W, len(calls)), make([]context.Context, len(calls))
+		for i, call := range calls {
+			writes[i], callers[i] = call.write.(W), call.caller
+		}
+		for i, result := range send(withCallers(ctx, callers), writes) {
+			if !result.unsent() {
+				results[calls[i]] = result
+			}
+		}
+	}
 }

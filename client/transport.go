@@ -100,7 +100,7 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 		if unsure = unsure || e.Outcome != wire.OutcomeNone; unsure {
 			e.Outcome = wire.OutcomeUnknown
 		}
-		if ctx.Err() != nil || errors.Is(e, errNoSlot) || errors.Is(e, errTooLateToRepeat) {
+		if ctx.Err() != nil || errors.Is(e, errNoSlot) || errors.Is(e, errTooLateToRepeat) || errors.Is(e, errCallerLeft) {
 			return nil, e
 		}
 		var pause time.Duration
@@ -235,7 +235,7 @@ func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte, key *c
 		return nil, at, &Error{Outcome: wire.OutcomeNone, cause: errTooLateToRepeat}
 	}
 	popID := k.lostPops.newID()
-	r, e = c.attempt(ctx, c.endpoints.urls[at], k, body, key, popID)
+	r, e = c.attempt(ctx, c.endpoints.urls[at], k, body, key, popID, unsure)
 	if popID != uuid.Nil && mayHaveLeased(r, e) {
 		k.lostPops.add(popID)
 	}
@@ -243,7 +243,9 @@ func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte, key *c
 }
 
 // attempt sends one request. Only this function talks HTTP.
-func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte, key *credential, popID uuid.UUID) (*reply, *Error) {
+func (c *Client) attempt(
+	ctx context.Context, base string, k *call, body []byte, key *credential, popID uuid.UUID, unsure bool,
+) (*reply, *Error) {
 	limit, sentAt := c.timeoutOf(k), time.Now()
 	if k.onOverdue != nil {
 		limit = c.timeout
@@ -273,8 +275,12 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte,
 		// GET even after it was sent. But not one that has a body it cannot rewind, be it empty.
 		req.Body = io.NopCloser(strings.NewReader(""))
 	}
-	if e := key.next(within); e != nil {
-		return nil, e
+	keyFailure := key.next(within)
+	if !unsure && callerLeft(ctx) { // also during the waits for a slot and a token
+		return nil, &Error{Outcome: wire.OutcomeNone, cause: errCallerLeft}
+	}
+	if keyFailure != nil {
+		return nil, keyFailure
 	}
 	if key.value != "" {
 		req.Header.Set("Authorization", "Bearer "+key.value)

@@ -268,3 +268,41 @@ func cancelledPushKeepsItsTurn(s *session) {
 	at := slices.IndexFunc(jobs, func(job delayedJob) bool { return job.TransactionID == id })
 	equal(s, "the stored version", jobs[at].Data, "new")
 }
+
+// refuseShared holds the first request for which shared is true, and refuses it once release is called. It returns that body.
+func (s *session) refuseShared(status int, code string, shared func(body string) bool) (held *atomic.Pointer[string], release func()) {
+	held = new(atomic.Pointer[string])
+	released := make(chan struct{})
+	s.inject("", always, func(x *exchange, forward func()) {
+		if !shared(x.body) || !held.CompareAndSwap(nil, new(x.body)) {
+			forward()
+			return
+		}
+		holdUntil(released)(x, func() { refuse(status, code, 50*time.Millisecond)(x, nil) })
+	})
+	return held, func() { close(released) }
+}
+
+// cancelledPushIsNotSentAgain cancels one caller of a shared request that the server refuses.
+func cancelledPushIsNotSentAgain(s *session) {
+	s.useNewQueue()
+	held, release := s.refuseShared(429, "rate_limited", func(body string) bool { return strings.Count(body, `"payload"`) > 2 })
+	calls := map[string]call{}
+	s.await("a shared request", func() bool {
+		ids := numbered(len(calls) + 16)[len(calls):]
+		var pushes []fields
+		for _, item := range namedItems(ids...) {
+			pushes = append(pushes, pushOf("push", item))
+		}
+		for i, c := range s.beginInOrder(pushes...) {
+			calls[ids[i]] = c
+		}
+		return held.Load() != nil
+	})
+	id := regexp.MustCompile(`"transactionId":"(m\d+)"`).FindStringSubmatch(*held.Load())[1]
+	equal(s, "the result of a call that is cancelled in flight", calls[id].cancel(), "unknown")
+	delete(calls, id)
+	release()
+	equal(s, "the results of the other callers", slices.Compact(summaries(slices.Collect(maps.Values(calls)))), []string{"queued"})
+	s.wantStoredInAnyOrder(slices.Collect(maps.Keys(calls)))
+}

@@ -131,6 +131,7 @@ var scenarios = []scenario{
 	{"sharing: pushes with a delay or dedupUntil", delayedAndUniquePushesShareRequests, 0},
 	{"sharing: pushes of different kinds", mixedPushesKeepTheirKinds, 0},
 	{"sharing: delayed pushes within the free plan", delayedPushesWithinTheFreePlan, 0},
+	{"sharing: a cancelled push is not sent again", cancelledPushIsNotSentAgain, 0},
 	{"sharing: a cancelled push keeps its turn", cancelledPushKeepsItsTurn, 0},
 	{"sharing: jobs and idle polls", jobsShareRequests, slow},
 	{"sharing: no job waits for a worker", noJobWaitsForAWorker, 0},
@@ -183,6 +184,7 @@ var scenarios = []scenario{
 
 	{"busy: waiting calls take one turn", waitingCallsTakeOneTurn, everyRuntime},
 	{"busy: plain pushes overlap", plainPushesOverlap, 0},
+	{"busy: a cancelled write is not sent again", cancelledWriteIsNotSentAgain, 0},
 	{"busy: cancelled calls", cancelledCallsInATurn, everyRuntime},
 	{"busy: refused puts", refusedPutsInATurn, 0},
 	{"busy: key function", keyFunctionSharesTurns, 0},

@@ -186,3 +186,32 @@ func commitsKeepTheirTurns(s *session) {
 	equal(s, "the results", summaries(calls), slices.Repeat([]string{"ok"}, 4))
 	equal(s, "the warnings and the stored version", fmt.Sprint(len(calls[0].Events("log")), " ", readJobs(s)), "1 delayed:v003")
 }
+
+// cancelledWriteIsNotSentAgain cancels the newest call of a turn whose request the server refuses.
+func cancelledWriteIsNotSentAgain(s *session) {
+	for _, tt := range []struct {
+		name           string
+		command        func(string) fields
+		read           func(*session) string
+		result, stored string
+	}{
+		{"replace", debounceX, readJobs, "queued", "delayed:v001"},
+		{"timer", scheduleX, readJobs, "ok", "delayed:v001"},
+		{"put", putX, readKey, "true", "v001"},
+	} {
+		for status, code := range map[int]string{429: "rate_limited", 503: "database_unavailable"} {
+			s.useNewQueue()
+			before := len(s.requests(""))
+			calls, releaseFirst := s.beginBehindFirst(versions(3, tt.command)...)
+			s.await("the first request", func() bool { return len(s.requests("")) > before })
+			held, release := s.refuseShared(status, code, func(string) bool { return true })
+			releaseFirst()
+			s.await("the shared request", func() bool { return held.Load() != nil })
+			calls[2].cancel()
+			release()
+			what := fmt.Sprint(tt.name, " after ", status)
+			equal(s, what+": the results", summaries(calls[:2]), []string{tt.result, tt.result})
+			equal(s, what+": the stored version", tt.read(s), tt.stored)
+		}
+	}
+}

@@ -26,8 +26,8 @@ class Operation(SharedCall[Any]):
     """As in Transport.request: infinite if a repeat is always harmless, and 0 if it never is."""
     untraced: Callable[[], bytes] | None = None
 
-    async def send(self, transport: Transport, may_share: bool = True) -> Any:
-        return await (send_shared(transport, self) if may_share else self.send_alone(transport))
+    async def send(self, transport: Transport) -> Any:
+        return await send_shared(transport, self)
 
     async def send_alone(self, transport: Transport, retry: Retry | None = None) -> Any:
         response = await transport.request("POST", self.route, _request_body([self]), retry=retry, repeatable=False,

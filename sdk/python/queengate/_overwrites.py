@@ -17,8 +17,7 @@ R = TypeVar("R")
 @dataclass
 class Overwrite(Generic[R]):
     extent: Extent
-    send: Callable[[bool], Awaitable[R]]
-    """Its argument is true if the write has its turn to itself, so that it may share a request with other resources."""
+    send: Callable[[], Awaitable[R]]
     replaced: Callable[[R], R]
     """Returns its result, given that of a newer write that was stored instead."""
 
@@ -46,7 +45,7 @@ async def _send_newest(accepted: dict[object, Extent], kind: object, writes: lis
                 at = i
         sent = pending.pop(at)
         try:
-            results[sent] = value = await writes[sent].send(len(writes) == 1)
+            results[sent] = value = await writes[sent].send()
         except QueengateError as error:
             results[sent] = error
             if error.outcome == "none" and not isinstance(error, TRANSIENT):

@@ -14,6 +14,7 @@ from ._coalescer import ALONE_SECONDS, Coalescer
 from ._connections import Connections
 from ._errors import QueengateError, UnavailableError
 from ._retry import ONLY_429, Retry
+from ._shared_request import is_shared, send_for_waiting
 from ._tokens import HeldToken
 from ._transport import Transport
 from ._write_order import Resource
@@ -37,6 +38,8 @@ class SharedCall(ABC, Generic[R]):
     """Its part of a request."""
     resource: Resource | None
     """What it overwrites. Its caller holds the turn for that."""
+    cancelled = False
+    """Its caller has given up after the request had started."""
 
     @abstractmethod
     async def send_alone(self, transport: Transport, retry: Retry | None = None) -> R:
@@ -63,7 +66,7 @@ _Waiting = tuple[SharedCall[Any], Context | None]  # with the caller's context, 
 
 async def send_shared(transport: Transport, call: SharedCall[R]) -> R:
     """Sends a call, together with concurrent ones if it can."""
-    if len(call.body) > _MAX_CALL_BYTES or transport.depends_on_caller() or now() < transport.alone_until:
+    if is_shared() or len(call.body) > _MAX_CALL_BYTES or transport.depends_on_caller() or now() < transport.alone_until:
         return await call.send_alone(transport)
     tokens = transport.tokens
     held = await tokens.hold() if tokens and tokens.can_identify_caller() else None
@@ -97,7 +100,7 @@ class _Group:
     def __init__(self, transport: Transport, token: str | None) -> None:
         self.names: set[Hashable] = set()
         self._coalescer: Coalescer[_Waiting, Any] = Coalescer(
-            functools.partial(_send_together, transport, token), _MAX_CALLS, self._keep_turn)
+            functools.partial(_send_together, transport, token), _MAX_CALLS, self._abandon)
         self._transport = transport
 
     async def send(self, call: SharedCall[R], held: HeldToken | None) -> R:
@@ -112,17 +115,20 @@ class _Group:
             raise call.own_error(result)
         return await call.send_alone(self._transport, retry)
 
-    def _keep_turn(self, cancelled: _Waiting, request: "asyncio.Task[None]") -> None:
-        """A cancelled call stays in its request, so the next write to its resource must wait for that."""
-        if resource := cancelled[0].resource:
-            self._transport.connections().write_order.block_until(request, resource)
+    def _abandon(self, waiting: _Waiting, request: "asyncio.Task[None]") -> None:
+        """An attempt with the cancelled call may be in flight, so the next write to its resource must wait for the request."""
+        call, _ = waiting
+        call.cancelled = True
+        if call.resource:
+            self._transport.connections().write_order.block_until(request, call.resource)
 
 
 async def _send_together(transport: Transport, token: str | None, waiting: list[_Waiting]) -> Sequence[Any]:
     transport.tracer.detach_task()
     calls, callers = [call for call, _ in waiting], [caller for _, caller in waiting]
+    send = functools.partial(calls[0].send_together, transport, retry=transport.retry(ONLY_429))
     with nullcontext() if token is None else transport.on_behalf_of(callers, token):
-        results = await calls[0].send_together(transport, calls, transport.retry(ONLY_429))
-    if isinstance(results[0], QueengateError) and results[0].status == 413:
+        results = await send_for_waiting(calls, send)
+    if any(isinstance(result, QueengateError) and result.status == 413 for result in results):
         transport.alone_until = now() + ALONE_SECONDS
     return results

@@ -8,6 +8,7 @@ from ._errors import PushResult, QueengateError
 from ._push import EncodedItem, Pusher, call_error, push_all, send_items
 from ._retry import Retry
 from ._shared_calls import SharedCall, send_shared
+from ._shared_request import is_shared
 from ._shared_writes import write_together
 from ._transport import Transport
 from ._write_order import OrderedCall
@@ -57,7 +58,7 @@ async def push_in_order(transport: Transport, queue: str, item: EncodedItem, ded
 
 
 async def _send_versions(transport: Transport, pushes: list[_Push]) -> list[PushResult | QueengateError]:
-    if len(pushes) == 1:  # the caller's own, which may share a request with other ids
+    if not is_shared():  # the caller's own, which may share a request with other ids
         own = await send_shared(transport, pushes[0])
         return [own]
     results = await Pusher(transport, len(pushes), isolate_invalid=True).push([push.item for push in pushes])

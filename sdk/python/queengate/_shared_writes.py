@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from ._errors import QueengateError
+from ._shared_request import send_for_waiting
 from ._tokens import TokenSource
 from ._transport import Transport
 from ._write_order import OrderedCall
@@ -37,10 +38,11 @@ async def _get_token(tokens: TokenSource, call: OrderedCall, kind: str) -> None:
 async def write_together(transport: Transport, call: OrderedCall,
                          send: Callable[[list[Any]], Awaitable[Sequence[R | QueengateError]]]) -> R:
     """Sends `call.write` after the client's earlier writes to its resource. `send` returns a result for each write, in order."""
-    async def send_all(calls: list[OrderedCall]) -> dict[OrderedCall, R | QueengateError]:
+    async def send_all(calls: list[OrderedCall]) -> dict[OrderedCall, Any]:
         transport.tracer.detach_task()
         with transport.on_behalf_of([each.caller for each in calls], call.token):
-            return dict(zip(calls, await send([each.write for each in calls]), strict=True))
+            results = await send_for_waiting(calls, lambda waiting: send([each.write for each in waiting]))
+        return dict(zip(calls, results, strict=True))
 
     if transport.depends_on_caller():
         call.kind = ""
@@ -58,6 +60,7 @@ async def write_together(transport: Transport, call: OrderedCall,
             result = (await asyncio.shield(call.shared.task))[call] if call.shared else (await send([call.write]))[0]
     finally:
         if call.shared:
+            call.cancelled = True
             call.shared.callers -= 1
             if not call.shared.callers:
                 call.shared.task.cancel()

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import functools
 import json
 import logging
 import math
@@ -28,6 +29,7 @@ from ._connections import Connections
 from ._errors import QueengateError, UnavailableError, invalid
 from ._fork import detect_fork, inherited, reset_after_fork
 from ._retry import TRANSIENT, LeaseTerm, Notify, Outages, Retried, Retry
+from ._shared_request import check_callers
 from ._slots import Slots
 from ._threads import HandlerThreads
 from ._tokens import AsyncKey, AsyncRefusalHook, Credential, HeldToken, TokenSource
@@ -129,6 +131,11 @@ def _gateway_down(error: QueengateError) -> bool:
     cause = getattr(error.__cause__, "os_error", error.__cause__)
     return (isinstance(cause, (ConnectionError, aiohttp.ServerDisconnectedError))
             or getattr(cause, "errno", None) in (errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE))
+
+
+def _check_in_time(last_start: float) -> None:
+    if time.time() >= last_start:
+        raise UnavailableError("a response was lost, and it is too late to repeat the request safely", code="connection_failed")
 
 
 @contextmanager
@@ -253,9 +260,9 @@ class Transport:
                     if wait:
                         response = await self._attempt(method, target, body, timeout, credential, pop_id)
                     else:
-                        deadline = last_start if retry.unsure else math.inf
+                        check = functools.partial(_check_in_time, last_start) if retry.unsure else check_callers
                         response = await self._attempt_in_slot(slots, method, target, body, timeout, credential, pop_id,
-                                                               deadline, on_overdue)
+                                                               check, on_overdue)
             except QueengateError as error:
                 if credential.should_renew(error):
                     continue
@@ -306,14 +313,11 @@ class Transport:
                 self.log.warning("server warning: %s%s", text, see)
 
     async def _attempt_in_slot(self, slots: Slots, method: str, target: str, body: bytes | None, timeout: float,
-                               credential: Credential, pop_id: str | None, deadline: float,
+                               credential: Credential, pop_id: str | None, check: Callable[[], None],
                                on_overdue: Callable[[], None] | None) -> Response:
         await slots.acquire(timeout)
         status, has_slot = 0, True
         try:
-            if time.time() >= deadline:
-                raise UnavailableError("a response was lost, and it is too late to repeat the request safely",
-                                       code="connection_failed")
             if on_overdue and timeout < self._timeout:
                 connections, notify = self.connections(), on_overdue
 
@@ -327,11 +331,11 @@ class Transport:
                 with connections.session() as session:
                     timer = call_later(timeout, overdue)
                     try:
-                        response = await self._attempt(method, target, body, self._timeout, credential, pop_id)
+                        response = await self._attempt(method, target, body, self._timeout, credential, pop_id, check)
                     finally:
                         timer.cancel()
             else:
-                response = await self._attempt(method, target, body, timeout, credential, pop_id)
+                response = await self._attempt(method, target, body, timeout, credential, pop_id, check)
             status = response.status
             return response
         except QueengateError as error:
@@ -342,8 +346,10 @@ class Transport:
                 slots.release(status)
 
     async def _attempt(self, method: str, target: str, body: bytes | None, timeout: float, credential: Credential,
-                       pop_id: str | None) -> Response:
+                       pop_id: str | None, check: Callable[[], None] = lambda: None) -> Response:
+        """`check` raises if the request must no longer be sent. It runs after the waits for a slot and a token."""
         headers = self._headers(await credential.next(timeout))
+        check()
         if pop_id:
             headers["X-Pop-Id"] = pop_id
         url = URL(f"{self._base}/api/v1/{target}", encoded=True)

@@ -59,6 +59,8 @@ class OrderedCall:
     woken: asyncio.Event = field(default_factory=asyncio.Event)
     shared: Any = None
     """The turn that sends its write with others."""
+    cancelled: bool = False
+    """Its caller has left that turn."""
 
 
 class WriteOrder:

@@ -129,7 +129,7 @@ async function sendDelayed(
   transport: Transport,
   items: EncodedItem[],
   retry: Retry,
-  { signal, held }: SendOptions,
+  { signal, held, callerLeft }: SendOptions,
 ): Promise<PushResult[]> {
   const { body } = await transport.send<{ results?: Partial<wire.TimerResult>[] } | undefined>({
     method: 'POST',
@@ -139,6 +139,7 @@ async function sendDelayed(
     retry,
     signal,
     held,
+    callerLeft,
     check: (reply) => (reply.body?.results?.length === items.length ? undefined : invalidResponse(reply)),
   });
   return items.map(({ transactionId }, i) => {
@@ -164,7 +165,7 @@ async function sendImmediate(
   transport: Transport,
   items: EncodedItem[],
   retry: Retry,
-  { signal, held, onLimit }: StoreOptions,
+  { signal, held, callerLeft, onLimit }: StoreOptions,
 ): Promise<(PushResult | PushFailure)[]> {
   const { body, status, requestId, headers } = await transport.send<wire.PushResult[] | undefined>({
     method: 'POST',
@@ -175,6 +176,7 @@ async function sendImmediate(
     retry,
     signal,
     held,
+    callerLeft,
     check: (reply) => (reply.body?.length === items.length ? undefined : invalidResponse(reply)),
   });
   // A batch of more than half the burst waits for a nearly full bucket, which overflows and wastes part of the rate.
@@ -212,7 +214,7 @@ export function causedByItem({ status, code, limit }: QueengateError): boolean {
 export async function store(
   transport: Transport,
   items: EncodedItem[],
-  { signal, held, isolate, unsure = false, onLimit }: StoreOptions,
+  { signal, held, callerLeft, isolate, unsure = false, onLimit }: StoreOptions,
 ): Promise<(PushResult | PushFailure)[]> {
   const results = new Map<EncodedItem, PushResult | PushFailure>();
   const fail = (failed: EncodedItem[], error: QueengateError) => {
@@ -235,7 +237,7 @@ export async function store(
     const retry = new Retry(transport.retryMs, next.unsure);
     try {
       for (;;) {
-        const sent = await sendItems(transport, batch, retry, { signal, held, onLimit });
+        const sent = await sendItems(transport, batch, retry, { signal, held, callerLeft, onLimit });
         sent.forEach((result, i) => results.set(batch[i] as EncodedItem, result));
         const error = sent.findLast((result) => result.status === 'failed')?.error;
         if (!error) break;

@@ -4,6 +4,7 @@ import { QueengateError, UnavailableError } from './errors.js';
 import type { PushResult } from './item.js';
 import { type EncodedItem, requireStored, sendItems, store } from './push.js';
 import { RateLimitRetry, Retry } from './retry.js';
+import { sendForWaiting } from './shared-request.js';
 import { writeTogether } from './shared-writes.js';
 import { onAbort, sleep } from './time.js';
 import { type Caller, captureCaller, type HeldToken } from './token.js';
@@ -24,6 +25,10 @@ interface Unstored {
   pauseMs?: number;
   /** Ends the call, because the server has failed and no retry is allowed. */
   error?: QueengateError;
+}
+
+interface Failure {
+  error: unknown;
 }
 
 interface PushCall {
@@ -74,9 +79,9 @@ export class SharedPushes {
       // The server refuses different values of dedupUntil for one id in a request.
       const kind = `${kindOf(item)} ${item.dedupUntil}`;
       const call = { resource: item.resource, kind, size: item.json.length, signal };
-      // A turn with one item is the caller's own, and may share a request with other ids.
+      // A call that has its turn to itself may share a request with other ids.
       const sendTurn = async (items: EncodedItem[], options: SendOptions) =>
-        items.length === 1 ? [await send()] : store(transport, items, { ...options, isolate: true });
+        options.callerLeft ? store(transport, items, { ...options, isolate: true }) : [await send()];
       return writeTogether(transport, call, item, sendTurn).then(
         (result) => requireStored([result])[0] as PushResult,
         fail,
@@ -170,20 +175,23 @@ export class SharedPushes {
       };
       cleanups.push(onAbort(signal, leave));
     }
-    try {
-      const items = calls.map((call) => call.item);
-      const send = () => sendItems(this.transport, items, new RateLimitRetry(), { signal: abandoned?.signal, held });
-      const results = await (this.transport.tracer()?.detached(send) ?? send());
-      results.forEach((result, i) =>
-        calls[i]?.resolve(result.status === 'failed' ? this.#unstored(result.error) : result),
+    const retry = new RateLimitRetry();
+    const send = () =>
+      sendForWaiting(calls, (waiting, callerLeft) =>
+        this.#sendTogether(waiting, retry, { signal: abandoned?.signal, held, callerLeft }),
       );
+    const results = await (this.transport.tracer()?.detached(send) ?? send());
+    for (const [call, result] of results) call.resolve('error' in result ? this.#unstored(result.error) : result);
+    for (const cleanup of cleanups) cleanup();
+  }
+
+  async #sendTogether(calls: PushCall[], retry: Retry, options: SendOptions): Promise<(PushResult | Failure)[]> {
+    const items = calls.map((call) => call.item);
+    try {
+      return await sendItems(this.transport, items, retry, options);
     } catch (error) {
-      if (error instanceof QueengateError && error.status === 413) {
-        this.#aloneUntil = now() + ALONE_AFTER_REFUSAL_MS;
-      }
-      for (const call of calls) call.resolve(this.#unstored(error));
-    } finally {
-      for (const cleanup of cleanups) cleanup();
+      if (error instanceof QueengateError && error.status === 413) this.#aloneUntil = now() + ALONE_AFTER_REFUSAL_MS;
+      return calls.map(() => ({ error }));
     }
   }
 

@@ -1,5 +1,6 @@
 // Consecutive waiting calls of one kind take a single turn, so that a busy id or key is not limited to one call per round trip.
 import { QueengateError } from './errors.js';
+import { sendForWaiting } from './shared-request.js';
 import { onAbort } from './time.js';
 import { type Caller, captureCaller, type HeldToken } from './token.js';
 import { aborted, type SendOptions, type Transport } from './transport.js';
@@ -10,17 +11,18 @@ interface SharedTurn<W, R> {
   /** How many still wait for a result. */
   callers: number;
   abandoned: AbortController;
-  results: Promise<Map<SharingCall<W, R>, R | QueengateError | undefined>>;
+  results: Promise<Map<SharingCall<W, R>, R | QueengateError>>;
 }
 
 interface SharingCall<W, R> extends OrderedCall {
   write: W;
+  signal: AbortSignal | undefined;
   /** Set once the key function has given the call a token. */
   identity?: { token: string; caller: Caller };
   shared?: SharedTurn<W, R>;
 }
 
-/** Returns a result for each write, in order. It gets the caller's signal if the write goes alone. */
+/** Returns a result for each write, in order. If the write goes alone, it gets the caller's signal and no `callerLeft`. */
 type Send<W, R> = (writes: W[], options: SendOptions) => Promise<(R | QueengateError)[]>;
 
 /** Sends a write after the client's earlier writes to its resource. */
@@ -30,7 +32,7 @@ export async function writeTogether<W, R>(
   write: W,
   send: Send<W, R>,
 ): Promise<R> {
-  const call: SharingCall<W, R> = { writes: [resource], size, write, behind: 0 };
+  const call: SharingCall<W, R> = { writes: [resource], size, write, signal, behind: 0 };
   const { tokens } = transport;
   const mayShare = transport.sameForAllCallers && !signal?.aborted;
   if (mayShare && !tokens) call.kind = kind;
@@ -65,13 +67,11 @@ function shareTurn<W, R>(
   const abandoned = new AbortController();
   const callers = calls.flatMap((each) => each.identity?.caller ?? []);
   const held: HeldToken | undefined = call.identity && { token: call.identity.token, callers };
-  const sendAll = async () => {
-    const results = await send(
-      calls.map((each) => each.write),
-      { signal: abandoned.signal, held },
-    );
-    return new Map(calls.map((each, i) => [each, results[i]]));
-  };
+  const sendAll = () =>
+    sendForWaiting(calls, (waiting, callerLeft) => {
+      const writes = waiting.map((each) => each.write);
+      return send(writes, { signal: abandoned.signal, held, callerLeft });
+    });
   const turn = { callers: calls.length, abandoned, results: transport.tracer()?.detached(sendAll) ?? sendAll() };
   for (const each of calls) each.shared = turn;
   return turn;

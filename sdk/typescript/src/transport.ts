@@ -16,6 +16,7 @@ import { abortable, Connections, type HttpResponse, type Pending, type ResponseH
 import { checkOptions } from './options.js';
 import { Retry, retryAfterMs } from './retry.js';
 import { fetchIgnoresCaller, isDenoOrBun } from './runtime.js';
+import { CallerLeftError } from './shared-request.js';
 import { GENERAL_SLOTS, LEASE_SLOTS, Slots } from './slots.js';
 import { onAbort, sleep } from './time.js';
 import { CallToken, type HeldToken, TokenSource } from './token.js';
@@ -67,6 +68,8 @@ export interface CallOptions {
 export interface SendOptions extends CallOptions {
   /** Set if the key function has been called ahead of the request. */
   held?: HeldToken;
+  /** Set if several callers share the request; see `sendForWaiting`. */
+  callerLeft?: () => boolean;
 }
 
 export interface Call<T> extends SendOptions {
@@ -119,6 +122,7 @@ const NOT_CONNECTED = /ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|
 // How they report that the peer has refused or closed a connection.
 const CONNECTION_ENDED = /ECONNREFUSED|ECONNRESET|EPIPE|UND_ERR_SOCKET|connection ?(refused|reset|closed)/i;
 const REQUEST_FAILED = 'request failed';
+const TOO_LATE = 'a response was lost, and it is too late to repeat the request safely';
 
 const ERROR_CLASSES: Partial<Record<number, typeof QueengateError>> = {
   400: InvalidRequestError,
@@ -248,11 +252,14 @@ export class Transport {
     const retry = call.retry ?? new Retry(this.retryMs);
     const repeatable = call.repeatable ?? call.method === 'GET';
     const mayRepeat = () => repeatable || Date.now() < (call.repeatUntil ?? -Infinity);
-    const tooLate = () => retry.unsure && !mayRepeat();
+    const obstacle = () => {
+      if (!retry.unsure) return call.callerLeft?.() ? new CallerLeftError() : undefined;
+      return mayRepeat() ? undefined : new UnavailableError(TOO_LATE, { code: 'connection_failed' });
+    };
     const token = this.tokens && new CallToken(this.tokens, call.held);
     for (;;) {
       const popId = call.onLost && crypto.randomUUID();
-      const reply = await this.#attempt(url, call, token, repeatable, tooLate, popId);
+      const reply = await this.#attempt(url, call, token, repeatable, obstacle, popId);
       if (!(reply instanceof QueengateError)) token?.accepted();
       const error = reply instanceof QueengateError ? reply : call.check?.(reply);
       if (popId && (error ? mayHaveLeased(error) : isDegraded(reply as Reply<T>))) call.onLost?.(popId);
@@ -275,7 +282,7 @@ export class Transport {
     path: string,
     operation: string,
     repeatable: boolean,
-    options: Pick<Call<T>, 'signal' | 'held' | 'slots' | 'repeatUntil' | 'writes'> = {},
+    options: Pick<Call<T>, keyof SendOptions | 'slots' | 'repeatUntil' | 'writes'> = {},
     untraced?: () => string,
   ): Promise<T> {
     const { body } = await this.send<{ results: [T] }>({
@@ -287,6 +294,7 @@ export class Transport {
       repeatUntil: options.repeatUntil,
       signal: options.signal,
       held: options.held,
+      callerLeft: options.callerLeft,
       slots: options.slots,
       writes: options.writes,
     });
@@ -298,7 +306,7 @@ export class Transport {
     call: Call<T>,
     token: CallToken | undefined,
     repeatable: boolean,
-    tooLate: () => boolean,
+    obstacle: () => QueengateError | undefined,
     popId: string | undefined,
   ): Promise<Reply<T> | QueengateError> {
     const { method, body, signal, timeoutMs = this.timeoutMs } = call;
@@ -329,10 +337,8 @@ export class Transport {
         if (refusal) return refusal;
       }
       if (signal?.aborted) throw signal.reason;
-      if (tooLate()) {
-        const message = 'a response was lost, and it is too late to repeat the request safely';
-        return new UnavailableError(message, { code: 'connection_failed' });
-      }
+      const unsent = obstacle();
+      if (unsent) return unsent;
       const headers = requestHeaders(key, this.#options.cluster);
       if (popId) headers['x-pop-id'] = popId;
       poolGeneration = this.#connections.generation;
