@@ -111,11 +111,19 @@ var providerTokens = map[string]struct {
 	},
 	"github": {
 		fields{
-			"iss": "https://token.actions.githubusercontent.com", "aud": "queengate", "sub": "repo:acme/orders:ref:refs/tags/v1.2.0",
-			"repository": "acme/orders", "repository_owner": "acme", "ref": "refs/tags/v1.2.0", "ref_type": "tag",
+			"iss": "https://token.actions.githubusercontent.com", "aud": "queengate", "sub": "repo:acme@1234/orders@5678:ref:refs/tags/v1.2.0",
+			"repository": "acme/orders", "repository_id": "5678", "repository_owner": "acme", "ref": "refs/tags/v1.2.0", "ref_type": "tag",
 		},
-		[]fields{{"ref": "refs/heads/v1"}, {"ref": "refs/pull/7/merge"}, {"repository": "acme/orders-fork"}},
+		[]fields{{"ref": "refs/heads/v1"}, {"ref": "refs/pull/7/merge"}, {"repository_id": "9999"}}, // the last has taken over the name
 	},
+}
+
+// revokeAsInTheReference sends the body of the reference's example for an issuer of the guide's tenant.
+func (s *server) revokeAsInTheReference(t *testing.T, issuer string) {
+	t.Helper()
+	_, example, _ := strings.Cut(readText(t, "../../docs/reference/credentials.md"), "console POST /issuers/ci/revoke '")
+	body, _, _ := strings.Cut(example, "'")
+	s.admin(t, "/tenants/acme/issuers/"+issuer+"/revoke", json.RawMessage(body), new(any))
 }
 
 // TestRulesOfTheTokenGuide gives every issuer an inline key, so that no provider is contacted.
@@ -144,6 +152,7 @@ func TestRulesOfTheTokenGuide(t *testing.T) {
 	s := newServer(t)
 	s.addAcme(t, file.String())
 
+	issued := time.Now().Unix()
 	for provider, tokens := range providerTokens {
 		push := func(changes fields) int {
 			claims := jwt.MapClaims{"iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
@@ -162,6 +171,10 @@ func TestRulesOfTheTokenGuide(t *testing.T) {
 			if status := push(changes); status != 403 {
 				t.Errorf("%s: a token with %v got %d, want 403", provider, changes, status)
 			}
+		}
+		if provider == "github" {
+			s.revokeAsInTheReference(t, provider)
+			testkit.Eventually(t, testkit.Patience, "the refusal of the revoked token", func() bool { return push(fields{"iat": issued}) == 401 })
 		}
 	}
 }
