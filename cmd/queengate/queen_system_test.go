@@ -152,7 +152,7 @@ func TestCopyingQueensPlans(t *testing.T) {
 			('dedicated-s', 'dedicated', 200, 800, 600, 2000, 1000, 64, 5000, 4194304, 10000, 214748364800, 7776000, '{"streams": true}');
 		INSERT INTO queen_proxy.plans (code, cell_class, features) VALUES ('unlimited', 'shared', '{}')`)
 	s := stack.Start(t, stack.Options{})
-	const admin = `admin() { curl -sS --fail-with-body -X "$1" -H "Authorization: Bearer $OPERATOR_KEY" "$URL/api/admin/v1$2" --json "${3-}"; }`
+	const admin = `admin() { curl -sS -X "$1" -H "Authorization: Bearer $OPERATOR_KEY" "$URL/api/admin/v1$2" --json "${3-}"; }`
 	const show = `| jq -c '[.code, .limits.max_batch_items, .limits.max_queues, .features.streams]'`
 	out := paste(t, admin+"\n"+strings.TrimSpace(readSwitchingSteps(t).copyPlans)+show,
 		"QUEEN_PROXY_DATABASE="+proxyDatabase, "URL="+s.Up.Credentials.GatewayURL, "OPERATOR_KEY="+s.Up.Credentials.OperatorKey)

@@ -133,8 +133,10 @@ def _gateway_down(error: QueengateError) -> bool:
             or getattr(cause, "errno", None) in (errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE))
 
 
-def _check_in_time(last_start: float) -> None:
-    if time.time() >= last_start:
+def _check_attempt(unsure: bool, last_start: float) -> None:
+    if not unsure:
+        check_callers()
+    elif time.time() >= last_start:
         raise UnavailableError("a response was lost, and it is too late to repeat the request safely", code="connection_failed")
 
 
@@ -260,7 +262,7 @@ class Transport:
                     if wait:
                         response = await self._attempt(method, target, body, timeout, credential, pop_id)
                     else:
-                        check = functools.partial(_check_in_time, last_start) if retry.unsure else check_callers
+                        check = functools.partial(_check_attempt, retry.unsure, last_start)
                         response = await self._attempt_in_slot(slots, method, target, body, timeout, credential, pop_id,
                                                                check, on_overdue)
             except QueengateError as error:
