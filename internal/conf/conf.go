@@ -45,8 +45,9 @@ type setting struct {
 	flag            string
 	secret          bool
 	emptyCounts     bool
-	file            bool // it may be named by a file
-	emptyFile       bool // the value in force came from a file with nothing in it
+	file            bool    // it may be named by a file
+	emptyFile       bool    // the value in force came from a file with nothing in it
+	fileName        *string // if set, it receives the name of the file that the value in force came from
 	honoured        []honoured
 	fallback        string // the default, as text
 	origin          string // where the value in force came from; "" is the default
@@ -104,6 +105,9 @@ type Option func(*setting)
 
 // Flag makes the setting a flag of the commands that read it.
 func Flag(name string) Option { return func(t *setting) { t.flag = name } }
+
+// FileName stores the name of the file that a setting was read from, or "", for a reader that follows its changes.
+func FileName(name *string) Option { return func(t *setting) { t.fileName = name } }
 
 // Env names variables of the existing broker or proxy that mean the same.
 func Env(names ...string) Option {

@@ -143,6 +143,9 @@ func (t *setting) take(v, origin string) error {
 		return fmt.Errorf("%s = %s: %w (%s)", t.key, v, err, origin)
 	}
 	t.origin, t.emptyFile = origin, false
+	if t.fileName != nil {
+		*t.fileName = ""
+	}
 	return nil
 }
 
@@ -154,6 +157,9 @@ func (t *setting) takeFile(name, origin string) error {
 	}
 	err = t.take(strings.TrimRight(string(text), "\r\n"), origin)
 	t.emptyFile = len(bytes.TrimSpace(text)) == 0
+	if t.fileName != nil {
+		*t.fileName = name
+	}
 	return err
 }
 

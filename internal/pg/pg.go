@@ -57,6 +57,7 @@ type Config struct {
 	DSN     string // a URL or key=value text; several hosts are tried in order
 	TLS     TLSMode
 	CA      string // PEM certificates that TLSVerify trusts instead of the system's; implies TLSVerify
+	CAFile  string // from which CA was read, if any; new connections read it again
 	MaxConn int32
 	AppName string
 
@@ -104,7 +105,7 @@ func Parse(c Config) (*pgxpool.Config, error) {
 			return nil, ErrAddress
 		}
 	}
-	if err := setup.finish(&pc.ConnConfig.Config, c.DSN); err != nil {
+	if err := setup.finish(&pc.ConnConfig.Config, c.rootFile(setup)); err != nil {
 		return nil, err
 	}
 	if c.MaxConn > 0 {

@@ -6,24 +6,54 @@ import (
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/queengate/queengate/internal/textfile"
 )
 
-// rootFile is the CA file of an address. pgx reads it once, but a CA can be rotated while a process runs, so each new
-// connection reads it again, as libpq does.
+// rootFile is a file of CA certificates. A CA can be rotated while a process runs, so each new connection reads the file
+// again, as libpq does. pgx reads it only once.
 type rootFile struct {
-	address string
-	last    atomic.Pointer[x509.CertPool]
+	read func() *x509.CertPool // returns nil if the file cannot be used; nil itself if there is no file
+	last atomic.Pointer[x509.CertPool]
 }
 
-// roots returns the file's certificates, or the last ones while it cannot be read.
-func (f *rootFile) roots() *x509.CertPool {
-	// pgx also looks for the file's name in the service file, the environment and the home folder.
-	if c, err := pgconn.ParseConfig(f.address); err == nil {
-		for _, h := range attempts(c) {
-			if h.TLSConfig != nil && h.TLSConfig.RootCAs != nil {
-				f.last.Store(h.TLSConfig.RootCAs)
-			}
+func (c Config) rootFile(setup tlsSetup) *rootFile {
+	switch {
+	case c.CA == "":
+		return &rootFile{read: func() *x509.CertPool { return rootsOfAddress(setup.address(c.DSN)) }}
+	case c.CAFile != "":
+		return &rootFile{read: func() *x509.CertPool { return rootsInFile(c.CAFile) }}
+	}
+	return &rootFile{}
+}
+
+// rootsOfAddress lets pgx find the file, whose name can also be in the service file or the environment.
+func rootsOfAddress(address string) *x509.CertPool {
+	c, err := pgconn.ParseConfig(address)
+	if err != nil {
+		return nil
+	}
+	for _, h := range attempts(c) {
+		if h.TLSConfig != nil {
+			return h.TLSConfig.RootCAs
 		}
+	}
+	return nil
+}
+
+func rootsInFile(name string) *x509.CertPool {
+	text, err := textfile.Read(name)
+	if err != nil {
+		return nil
+	}
+	roots, _ := Roots(string(text))
+	return roots
+}
+
+// roots returns the file's certificates, or the last ones while it cannot be used.
+func (f *rootFile) roots() *x509.CertPool {
+	if current := f.read(); current != nil {
+		f.last.Store(current)
 	}
 	return f.last.Load()
 }
@@ -32,7 +62,7 @@ func (f *rootFile) roots() *x509.CertPool {
 func (f *rootFile) verifyWithCurrentRoots(t *tls.Config) {
 	checksName := !t.InsecureSkipVerify
 	checksChain := checksName || t.VerifyPeerCertificate != nil
-	if t.RootCAs == nil || !checksChain {
+	if f.read == nil || t.RootCAs == nil || !checksChain {
 		return
 	}
 	name := ""

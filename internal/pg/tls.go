@@ -86,18 +86,15 @@ func (p tlsSetup) address(dsn string) string {
 
 // finish applies the mode to every host of the address. Otherwise a root.crt in the home folder or the environment would
 // make pgx verify the certificate chain under sslmode=require.
-func (p tlsSetup) finish(c *pgconn.Config, dsn string) error {
+func (p tlsSetup) finish(c *pgconn.Config, file *rootFile) error {
 	if p.byDefault {
 		verifyRemoteHosts(c)
 	}
-	file := &rootFile{address: p.address(dsn)}
 	for _, h := range attempts(c) {
 		if h.TLSConfig != nil {
 			// These change it in place: pgx would not present sslcert with a clone.
 			p.harden(h.TLSConfig)
-			if p.roots == nil {
-				file.verifyWithCurrentRoots(h.TLSConfig)
-			}
+			file.verifyWithCurrentRoots(h.TLSConfig)
 			explainNameMismatch(h.TLSConfig)
 		} else if p.mode != "" && p.mode != TLSOff {
 			return fmt.Errorf("tls = %s, and %s is a Unix socket, which has none: want a host name", p.mode, h.Host)

@@ -188,6 +188,8 @@ func TestNewConnectionsReadTheCAFileAgain(t *testing.T) {
 		"host=127.0.0.1 sslmode=verify-full": false,
 		"host=127.0.0.1 sslmode=verify-ca":   true,
 		"host=127.0.0.1 sslmode=require":     true,
+		"host=localhost":                     true, // with the setting instead of sslrootcert
+		"host=127.0.0.1":                     false,
 	} {
 		file := filepath.Join(t.TempDir(), "ca.crt")
 		write := func(text string) {
@@ -196,7 +198,13 @@ func TestNewConnectionsReadTheCAFileAgain(t *testing.T) {
 			}
 		}
 		write(old.PEM)
-		pc, err := pg.Parse(pg.Config{DSN: fmt.Sprintf("%s port=%d user=postgres dbname=postgres sslrootcert='%s'", params, server.Port, file)})
+		c := pg.Config{DSN: fmt.Sprintf("%s port=%d user=postgres dbname=postgres", params, server.Port)}
+		if strings.Contains(params, "sslmode") {
+			c.DSN += " sslrootcert='" + file + "'"
+		} else {
+			c.CA, c.CAFile = old.PEM, file
+		}
+		pc, err := pg.Parse(c)
 		if err != nil {
 			t.Fatal(err)
 		}

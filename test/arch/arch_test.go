@@ -285,7 +285,7 @@ var mayImport = map[string][]string{
 	"internal/netconn/rawio":        {},
 	"internal/multiplex":            {},
 	"internal/httpkit":              {"wire", "internal/netconn", "internal/obs", "internal/tracing"},
-	"internal/pg":                   {"wire", "internal/netconn/rawio", "internal/datadir", "internal/parse"},
+	"internal/pg":                   {"internal/textfile", "wire", "internal/netconn/rawio", "internal/datadir", "internal/parse"},
 	"internal/testkit/redistest":    {"internal/testkit"},
 	"internal/testkit/pgtest":       {"migrations", "internal/pg", "internal/embedpg", "internal/testkit"},
 	"internal/controlplane/reconcile": {

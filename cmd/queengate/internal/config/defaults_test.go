@@ -85,3 +85,13 @@ func TestAnEmptyAddressFileStartsNoPrivateDatabase(t *testing.T) {
 		t.Errorf("got %v, want a refusal of the empty file", err)
 	}
 }
+
+func TestDatabasesKnowTheFilesOfTheirCAs(t *testing.T) {
+	t.Parallel()
+	queues, control := emptyFile(t), emptyFile(t)
+	c, _, _, err := loadBroker("QUEENGATE_POSTGRES_DSN=host=localhost", "QUEENGATE_POSTGRES_CONTROL_DSN=host=localhost",
+		"QUEENGATE_POSTGRES_TLS_CA_FILE="+queues, "QUEENGATE_POSTGRES_CONTROL_TLS_CA_FILE="+control)
+	if got := []string{c.QueueDatabase().CAFile, c.ControlDatabase().Conn().CAFile}; err != nil || got[0] != queues || got[1] != control {
+		t.Errorf("got %q and %v, want %s and %s", got, err, queues, control)
+	}
+}

@@ -16,6 +16,8 @@ type Database struct {
 	DSN conf.Secret
 	TLS string // a pg.TLSMode, or tlsAddressed
 	CA  string
+
+	caFile string // from which CA was read, if any
 }
 
 // tlsAddressed leaves TLS to the sslmode of the address.
@@ -33,10 +35,13 @@ func (c *Config) declarePostgres(s *conf.Set) {
 		"or verify certificate and host name. Must not contradict the address. " +
 		"Without an sslmode, every host except localhost, loopback IP addresses and sockets is verified."
 	s.Enum(&c.Postgres.TLS, "tls", tlsMeaning, tlsModes, queenBrokerDatabase.tls())
-	s.Text(&c.Postgres.CA, "tls_ca", "CA certificates to trust instead of the system's, as PEM text; implies tls = verify.", conf.Env("PG_SSL_ROOT_CERT"))
+	s.Text(&c.Postgres.CA, "tls_ca", "CA certificates to trust instead of the system's, as PEM text; implies tls = verify.",
+		conf.Env("PG_SSL_ROOT_CERT"), conf.FileName(&c.Postgres.caFile))
 	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys), if it differs from postgres.dsn.", queenProxyDatabase.address())
 	s.Enum(&c.Control.TLS, "control_tls", "TLS to a separate control database; the values mean the same as in postgres.tls.", tlsModes, queenProxyDatabase.tls())
-	s.Text(&c.Control.CA, "control_tls_ca", "CA certificates to trust for a separate control database instead of the system's, as PEM text.", conf.Env("PXDB_SSL_ROOT_CERT"))
+	s.Text(&c.Control.CA, "control_tls_ca",
+		"CA certificates to trust for a separate control database instead of the system's, as PEM text.",
+		conf.Env("PXDB_SSL_ROOT_CERT"), conf.FileName(&c.Control.caFile))
 	s.Duration(&c.StatementTimeout, "statement_timeout", "Statement timeout of a broker; statement_timeout in the address takes precedence.", time.Second, 10*time.Minute, milliseconds("QUEEN_STMT_TIMEOUT_MS", time.Second))
 	conf.Int(s, &c.BrokerPool, "broker_pool", "Connections per broker, plus one for health checks.", 4, 1000, conf.Env("DB_POOL_SIZE"))
 	conf.Int(s, &c.ControlPool, "control_pool", "Connections of a gateway to the control database.", 2, 1000, conf.Env("PXDB_POOL_SIZE"))
@@ -90,7 +95,7 @@ func (c *Config) CheckDatabaseTLS(ctx context.Context, command string) error {
 
 // Conn returns the connection options.
 func (a Database) Conn() pg.Config {
-	c := pg.Config{DSN: a.DSN.Reveal(), CA: a.CA}
+	c := pg.Config{DSN: a.DSN.Reveal(), CA: a.CA, CAFile: a.caFile}
 	if a.TLS != tlsAddressed {
 		c.TLS = pg.TLSMode(a.TLS)
 	}
