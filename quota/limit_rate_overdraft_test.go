@@ -216,3 +216,36 @@ func TestOverdueBatchesStayWithinTheStatedOverdraft(t *testing.T) {
 		}
 	})
 }
+
+// The key's overdraft is a minute of its own rate. The rest of the cluster's stays for the other producers.
+func TestOverdueBatchesOverdrawAMinuteOfAKeysRate(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+		for name, of := range map[string]func(*plans.Key, *Request) *Request{
+			"a key":          by,
+			"a further rule": func(k *plans.Key, req *Request) *Request { return byRules(req, keyWith(), k) },
+		} {
+			t.Log(name)
+			c, key := clusterWith(messageRate(20, 100)), keyWith(keyMessages(1, 50))
+			admit(t, g, c, of(key, overdraft(50)), start)
+			admit(t, g, c, of(key, overdue(50)), start)
+			admit(t, g, c, of(key, overdue(50)), start)
+			_ = refused(t, g, c, of(key, overdue(50)), start, wire.RateLimited, plans.LimitKeyMessages)
+			admit(t, g, c, overdue(11_100), start)
+			admit(t, g, c, overdue(100), start)
+			_ = refused(t, g, c, overdue(1), start, wire.RateLimited, plans.LimitMessages)
+		}
+	})
+}
+
+// The batch takes over five hours of the key's rate, and dropping idle state must not forgive that.
+func TestAKeyRepaysAHugeBatchBeforeItsNext(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+		c, key := clusterWith(messageRate(1000, 2000)), keyWith(keyMessages(1, 50))
+		g.Settle(admit(t, g, c, by(key, overdraft(20_000)), start), Outcome{}, start)
+		later := start.Add(5 * time.Hour)
+		g.(*Limiter).Sweep(later)
+		_ = refused(t, g, c, by(key, overdraft(20_000)), later, wire.RateLimited, plans.LimitKeyMessages)
+		_ = refused(t, g, c, by(key, overdue(1)), later, wire.RateLimited, plans.LimitKeyMessages)
+		admit(t, g, c, by(key, overdraft(20_000)), later.Add(time.Hour))
+	})
+}
