@@ -1,13 +1,14 @@
 package proxy
 
 import (
+	"time"
+
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/upstream"
-	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -28,13 +29,11 @@ func (c *clientConn) withdrawal() <-chan struct{} {
 	return c.HangUp.Done()
 }
 
-// withdraw ends a request that has had no effect, because its client has hung up. A pop or a fetch is charged as a request, like
-// an empty one. Anything else is refunded.
+// withdraw ends a request that has had no effect, because its client has hung up. It is charged as a request, and for nothing else.
 func (g *Gateway) withdraw(ctx *fasthttp.RequestCtx, ex *exchange) {
-	if ex.priority() == capacity.PriorityPop {
-		g.settle(ex, quota.Outcome{})
-	} else {
-		g.refund(ex)
+	if a := ex.admission; a != nil {
+		ex.admission = nil
+		g.limiter.Withdraw(a, time.Now())
 	}
 	g.finishHungUp(ctx, ex)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/hangups"
+	"github.com/queengate/queengate/wire"
 )
 
 // closeWrite closes the sending side of the socket. On TLS it sends the close alert first.
@@ -47,11 +48,17 @@ func withTwoRequests(w *world) {
 	w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(2.0)
 }
 
+// withFourRequests gives the plan four requests and two messages in all.
+func withFourRequests(w *world) {
+	w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(4.0)
+	w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(0.001), one(2.0)
+}
+
 const anAck = `{"transactionId":"t","partitionId":"p"}`
 
-func TestAHangUpWithdrawsAndRefundsARequestThatWaitsForASlot(t *testing.T) {
+func TestAHangUpWithdrawsARequestThatWaitsForASlot(t *testing.T) {
 	t.Parallel()
-	w := setupOne(t, options{contents: withTwoRequests})
+	w := setupOne(t, options{contents: withFourRequests})
 	first := w.dial()
 	first.send(w.push(aPush))
 	await(t, w.asked)
@@ -70,6 +77,7 @@ func TestAHangUpWithdrawsAndRefundsARequestThatWaitsForASlot(t *testing.T) {
 	if n := w.counted("queengate_proxy_requests_total", "status", "499"); n != 3 || len(w.asked) > 0 {
 		t.Errorf("%v requests were logged as withdrawn, and %d reached the broker", n, len(w.asked))
 	}
+	w.wantStatus(w.ask(w.head("GET", "/api/v1/resources/queues")), 429)
 }
 
 func TestAHangUpDoesNotWithdrawAnAck(t *testing.T) {
@@ -104,10 +112,10 @@ func respondingToHangUps(t *testing.T, status, response string) (address string,
 	}), bodies
 }
 
-func TestAWithdrawalByTheBrokerIsRefundedAndIsNoFailure(t *testing.T) {
+func TestAWithdrawalByTheBrokerCostsOnlyARequestAndIsNoFailure(t *testing.T) {
 	t.Parallel()
 	address, bodies := respondingToHangUps(t, "503 Service Unavailable", string(netconn.ErrWithdrawn.AppendJSON(nil, "r")))
-	w := setup(t, options{address: address, contents: withTwoRequests})
+	w := setup(t, options{address: address, contents: withFourRequests})
 	requests := []string{w.push(aPush), w.head("GET", "/api/v1/resources/queues"), w.push(aPush), w.push(aPush)}
 	for _, request := range requests {
 		c := w.dial()
@@ -120,6 +128,20 @@ func TestAWithdrawalByTheBrokerIsRefundedAndIsNoFailure(t *testing.T) {
 	failures := w.counted("queengate_proxy_requests_total", "status", "503")
 	if int(withdrawn) != len(requests) || failures > 0 || len(bodies) > 0 {
 		t.Errorf("%v withdrawn, %v failures, %d repeats", withdrawn, failures, len(bodies))
+	}
+	w.wantStatus(w.ask(w.head("GET", "/api/v1/resources/queues")), 429)
+}
+
+func TestRefusalsOfAnOutageAreFree(t *testing.T) {
+	t.Parallel()
+	outage := &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeNone}
+	address := rawBroker(t, func(c net.Conn, _ *http.Request, _ string) bool {
+		answerJSON(c, "503 Service Unavailable", string(outage.AppendJSON(nil, "r")))
+		return true
+	})
+	w := setup(t, options{address: address, contents: withFourRequests})
+	for range 6 {
+		w.wantStatus(w.ask(w.push(aPush)), 503)
 	}
 }
 

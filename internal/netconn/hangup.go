@@ -36,11 +36,11 @@ type HangUp struct {
 // WatchAfter is the age from which a request's connection is watched.
 const WatchAfter = 50 * time.Millisecond
 
-// ErrWithdrawn ends a request whose client hung up before any of its work was done. A client that has closed only its sending side
+// ErrWithdrawn ends a request whose client hung up before anything of it was stored. A client that has closed only its sending side
 // still receives it.
 var ErrWithdrawn = &wire.Error{
-	Code: wire.BrokerOverloaded, Detail: "the client closed its connection while the request waited; nothing was done",
-	RetryAfter: time.Second, Outcome: wire.OutcomeNone,
+	Code: wire.BrokerOverloaded, RetryAfter: time.Second, Outcome: wire.OutcomeNone,
+	Detail: "the client closed its connection, so the waiting request was dropped; a push may have created empty queues or partitions",
 }
 
 // A HangUpHandler ends a wait that cannot select on HangUp.Done.
