@@ -28,3 +28,15 @@ func TestDeliveriesAreFreeWhileACellRecovers(t *testing.T) {
 		refused(t, g, c, push(1), over, wire.RateLimited, plans.LimitMessages)
 	})
 }
+
+func TestABrokerThatKeepsFailingLeavesHalfOfTheDeliveriesCharged(t *testing.T) {
+	t.Parallel()
+	var r recoveries
+	for since := time.Duration(0); since < 3*recoveryPeriod; since += 20 * time.Second {
+		r.begin("hit", int64(since))
+		want := since%recoveryPeriod < recoveryPeriod/2
+		if got := r.cover("hit", int64(since+time.Second)); got != want {
+			t.Fatalf("%v after the first loss: free %t, want %t", since, got, want)
+		}
+	}
+}
