@@ -4,7 +4,9 @@ package e2e
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +14,8 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
+
+const ratesOfFree = `{"max_msgs_per_sec":20,"msgs_burst":100,"max_req_per_sec":60,"req_burst":120}`
 
 // TestKafkaClientsOnTheFreePlan gives each producer, on its defaults, records for 100 seconds of the rate: all at once, or spread over
 // many small requests. It does not run in parallel, because kafkajs needs 2,000 requests stored within its timeout.
@@ -22,7 +26,7 @@ func TestKafkaClientsOnTheFreePlan(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			clients := s.startProducers(t)
 			for _, c := range clients {
-				c.c.override(t, `{"max_msgs_per_sec":20,"msgs_burst":100,"max_req_per_sec":60,"req_burst":120}`)
+				c.c.override(t, ratesOfFree)
 			}
 			clients[0].c.settle(t)
 			for i := range records {
@@ -69,5 +73,62 @@ func (c *retryingClient) wantAllStoredInOrder() {
 	}
 	if !slices.Equal(stored, want) {
 		c.Errorf("%s: %d records are stored, and they are not the %d that it sent, in order", c.name, len(stored), len(want))
+	}
+}
+
+// The real library confirms what the model in proxy/internal/kafka shows for many more settings.
+func TestKafkaPythonKeepsItsOrder(t *testing.T) {
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
+	dir := kafkaPrograms(t)
+	for name, tc := range map[string]struct {
+		settings       string
+		records, bytes int
+		pause          time.Duration
+		debt           int // records that use up the overdraft first; the rate is then raised after six seconds
+		wantConfirmed  int // at least
+	}{
+		"large batches":        {`{"batch_size": 65536}`, 5000, 100, 0, 0, 5000},
+		"a client id":          {`{"client_id": "billing"}`, 8000, 1, 0, 0, 8000},
+		"beyond the overdraft": {`{}`, 20_000, 1, 0, 0, 11_200},
+		"a short timeout":      {`{"client_id": "billing", "request_timeout_ms": 5000}`, 12, 1, 150 * time.Millisecond, 16_000, 1},
+		"one in flight": {
+			`{"client_id": "billing", "request_timeout_ms": 5000, "max_in_flight_requests_per_connection": 1}`, 500, 1, 0, 16_000, 500,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			k := newKafkaCluster(t, s.newCluster(t, ""))
+			k.create("t", 1)
+			k.create("debt", 1)
+			k.c.override(t, ratesOfFree)
+			k.c.settle(t)
+			if tc.debt > 0 {
+				debt, _ := k.produceRaw("debt", time.Minute, rawBatch(-1, -1, tc.debt, "1"))
+				k.wantCode("the debt", debt[0].ErrorCode, nil)
+			}
+			var out strings.Builder
+			producer := k.command("env", "PYTHONPATH="+filepath.Join(dir, "python"), "python3", filepath.Join(dir, "python_burst.py"),
+				tc.settings, fmt.Sprint(tc.records), fmt.Sprint(tc.bytes), fmt.Sprint(tc.pause.Seconds()))
+			producer.Stdout, producer.Stderr = &out, t.Output()
+			k.ok(producer.Start())
+			if tc.debt > 0 {
+				time.Sleep(6 * time.Second)
+				k.c.override(t, "")
+			}
+			k.ok(producer.Wait())
+
+			confirmed := 0
+			for i, result := range strings.Fields(out.String()) {
+				if result == strconv.Itoa(confirmed) {
+					confirmed++
+				} else if result != "PolicyViolationError" {
+					t.Fatalf("record %d has the result %s, after %d confirmed ones", i, result, confirmed)
+				}
+			}
+			if stored := k.offsetAt("t", -1); stored != int64(confirmed) || confirmed < tc.wantConfirmed {
+				t.Errorf("%d records are stored and %d confirmed, want at least %d", stored, confirmed, tc.wantConfirmed)
+			}
+			t.Logf("%d of %d records are confirmed", confirmed, tc.records)
+		})
 	}
 }

@@ -51,11 +51,12 @@ func kafkaPythonRetriesOnlyASingleRequestBeyondTheOverdraft(k *kafkaCluster) {
 
 	request := produceRequest(-1, 1000, rawBatch(-1, -1, 1, "1"))
 	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID("kafka-python-producer-1")).AppendRequest(nil, request, 1)
-	for inFlight, want := range map[int]*kerr.Error{1: kerr.NotEnoughReplicas, 2: kerr.PolicyViolation} {
+	for _, wants := range [][]*kerr.Error{{kerr.NotEnoughReplicas}, {kerr.PolicyViolation, kerr.NotEnoughReplicas}} {
+		inFlight := len(wants)
 		c := k.connect(k.c.produce)
 		_, err := c.Write(bytes.Repeat(frame, inFlight))
 		k.ok(err)
-		for range inFlight {
+		for _, want := range wants {
 			response, err := readKafkaFrame(c)
 			k.ok(err)
 			decoded, err := decodeKafkaResponse(request, response)
@@ -67,7 +68,7 @@ func kafkaPythonRetriesOnlyASingleRequestBeyondTheOverdraft(k *kafkaCluster) {
 			}
 		}
 	}
-	k.wantRefusals(3) // one for each response, although each request was tried two or three times
+	k.wantRefusals(3) // one for each response, although each request was tried twice
 }
 
 // wantRefusals checks the count beside the message rate.

@@ -37,7 +37,7 @@ func (k *kafkaCluster) connect(key string) kafkaConn {
 
 func (c kafkaConn) send(req kmsg.Request) {
 	c.k.Helper()
-	_, err := c.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1))
+	_, err := c.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 0))
 	c.k.ok(err)
 }
 

@@ -54,9 +54,10 @@ type conn struct {
 	rawToken  bool   // the next frame is a SASL token without a header
 	loggedIn  bool
 
-	ahead     []byte // the start of the next request, if awaitNextRequest has read it
+	software  software
 	arrivals  arrivals
 	sequences sequences
+	retries   retries
 	fetched   map[[16]byte]string // the names of the topics in the last Fetch, by id
 	idleUntil time.Time           // until when a Fetch continues the long poll of the empty one before it
 
@@ -69,6 +70,10 @@ type conn struct {
 	ending  error         // closes the connection after the response
 	checks  *Checks       // nil unless the credential is restricted and the handler checks topics
 	unacked bool          // it has acks=0, so its client need not stay connected
+
+	// Of the current request, if it is a Produce.
+	timeout  time.Duration
+	reverses bool // its client would resend it after later ones; see kafkapython.go
 
 	// mu guards idle and draining.
 	mu             sync.Mutex
@@ -91,18 +96,16 @@ func (c *conn) run() error {
 			deadline = time.Now().Add(idleTime)
 		}
 		var size [4]byte
-		known := copy(size[:], c.ahead)
-		c.ahead = nil
-		if err := c.readIdle(c.stream, size[known:], deadline); err != nil {
+		if _, err := c.readIdle(c.stream, size[:], deadline); err != nil {
 			return err
 		}
-		c.start, c.retryAt = time.Now(), time.Time{}
+		c.start, c.retryAt, c.reverses = time.Now(), time.Time{}, false
 		c.queued = c.arrivals.waited(c.start)
 		c.size = int(binary.BigEndian.Uint32(size[:]))
 		loggedIn := c.loggedIn
 		err := c.serveFrame(c.size)
 		if loggedIn {
-			c.pause(c.session.EndRequest(c.start, c.size, err != nil || c.ending != nil, c.retryAt))
+			c.endRequest(err != nil || c.ending != nil)
 		}
 		if err != nil {
 			return err
@@ -111,10 +114,19 @@ func (c *conn) run() error {
 	return c.ending
 }
 
+// endRequest waits as long as the budget of refusals asks for.
+func (c *conn) endRequest(closes bool) {
+	delay := c.session.EndRequest(c.start, c.size, closes, c.retryAt)
+	if c.reverses && !closes {
+		delay = min(delay, c.floodPause())
+	}
+	c.pause(delay)
+}
+
 // open starts TLS if the client does, and settles the address under which the client knows this gateway.
 func (c *conn) open(deadline time.Time) error {
 	first := make([]byte, 1)
-	if err := c.readIdle(c.session, first, deadline); err != nil {
+	if _, err := c.readIdle(c.session, first, deadline); err != nil {
 		return err
 	}
 	peer := c.session.Peer()
@@ -150,39 +162,27 @@ func (r *replayed) NetConn() net.Conn { return r.Conn }
 
 // close lets the client read the last response, although it may have sent further requests. Those are discarded.
 func (c *conn) close() {
+	c.arrivals.ahead.Release()
 	c.session.Finish()
 	c.session.LingerOnClose()
 	_ = c.stream.Close() // nothing is left to report to
 }
 
 // readIdle fills p, unless the gateway drains first.
-func (c *conn) readIdle(from io.Reader, p []byte, deadline time.Time) error {
+func (c *conn) readIdle(from io.Reader, p []byte, deadline time.Time) (n int, err error) {
 	c.mu.Lock()
 	if c.idle = true; c.draining {
 		deadline = time.Now()
 	}
-	err := c.session.SetReadDeadline(deadline)
+	err = c.session.SetReadDeadline(deadline)
 	c.mu.Unlock()
 	if err == nil {
-		_, err = io.ReadFull(from, p)
+		n, err = io.ReadFull(from, p)
 	}
 	c.mu.Lock()
 	c.idle = false
 	c.mu.Unlock()
-	return err
-}
-
-// awaitNextRequest reports whether another request arrives by the deadline. It has to read, because TLS may hold that request already.
-func (c *conn) awaitNextRequest(deadline time.Time) bool {
-	if c.ahead != nil || c.session.Unread() > 0 {
-		return true
-	}
-	wait := max(time.Until(deadline), 10*time.Millisecond) // a read after its deadline does not look at the socket
-	first := make([]byte, 1)
-	if c.readIdle(c.stream, first, time.Now().Add(wait)) == nil {
-		c.ahead = first
-	}
-	return c.ahead != nil
+	return n, err
 }
 
 func (c *conn) interruptOnDrain(done <-chan struct{}) {
@@ -265,6 +265,7 @@ func (c *conn) dispatch(frame []byte) error {
 	if !r.Ok() {
 		return errors.New("malformed request header")
 	}
+	first := c.header == nil
 	if c.header = kbin.AppendInt32(append(c.header[:0], 0, 0, 0, 0), correlation); clientID != nil && c.from.ID == "" {
 		c.from.ID = printable(*clientID)
 	}
@@ -292,6 +293,7 @@ func (c *conn) dispatch(frame []byte) error {
 	if err := c.decode(req, &r); err != nil {
 		return fmt.Errorf("%s: %w", key.Name(), err)
 	}
+	c.software.observe(req, correlation, first)
 	c.checks = c.session.BeginRequest(slices.Contains(checkedAPIs, key))
 	if resp := a.handle(c, req); resp != nil {
 		return c.respond(resp, version)

@@ -128,7 +128,7 @@ func (s *scripted) serve(t *testing.T, input ...[]byte) (responses [][]byte) {
 	return responses
 }
 
-func frame(req kmsg.Request) []byte { return kmsg.NewRequestFormatter().AppendRequest(nil, req, 1) }
+func frame(req kmsg.Request) []byte { return kmsg.NewRequestFormatter().AppendRequest(nil, req, 0) }
 
 var login = slices.Concat(
 	frame(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: plain}), frame(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00\x00key")}),

@@ -82,7 +82,13 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 			all = append(all, b)
 		}
 	}
-	patience := min(time.Duration(req.TimeoutMillis)*time.Millisecond*4/5, maxProduceDelay)
+	c.timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
+	patience := min(c.timeout*4/5, maxProduceDelay)
+	idempotent := slices.ContainsFunc(all, func(b *batch) bool { return b.ProducerID >= 0 })
+	c.reverses = c.isKafkaPython() && !idempotent && req.Acks != 0
+	if c.reverses {
+		c.retries.failOvertaken(all)
+	}
 	if req.Acks != 0 {
 		c.checkSequences(all, c.start.Add(patience))
 		// These leave the list, so that the connection stays open for their retry.
@@ -94,10 +100,15 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 	if req.Acks == 0 {
 		c.storeUnacked(valid)
 	} else if len(valid) > 0 {
-		if throttle, _ := c.storeAll(valid, c.start.Add(patience)); c.needsThrottle(throttle, patience) {
+		throttle, r := c.storeAll(valid, c.start.Add(patience))
+		if c.needsThrottle(throttle, patience) {
 			resp.ThrottleMillis = throttle
 		}
-		c.arrivals.note(c.start, c.session.Unread())
+		if c.reverses && r.byRate() { // closing would make the client resend the requests behind
+			refused := extract(&all, func(b *batch) bool { return b.out.ErrorCode == kerr.NotEnoughReplicas.Code })
+			c.refuseInOrder(refused, r)
+		}
+		c.arrivals.note(c.start, c.unread())
 	}
 	for _, b := range all {
 		if b.closesConnection(req.Acks) {
@@ -168,6 +179,9 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32, _
 	}
 	for _, b := range batches {
 		b.fail(kafkawire.ProduceError(r.Error).Code, r.message())
+	}
+	if !c.needsPause(r) {
+		return 0, r
 	}
 	// Many clients retry only a few times, so part of the wait is spent here.
 	paused := max(0, min(r.RetryAfter, time.Until(deadline)))

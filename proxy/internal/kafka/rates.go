@@ -1,10 +1,8 @@
 package kafka
 
 import (
-	"strings"
 	"time"
 
-	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -20,6 +18,9 @@ func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Du
 	if c.unacked { // nobody waits for a response
 		return c.attempt(&e, batches, time.Until(deadline), false)
 	}
+	if c.reverses {
+		return c.attemptBeforeTimeout(&e, batches)
+	}
 	due := c.due(deadline)
 	debt, r = c.attempt(&e, batches, time.Until(due), false)
 	if !r.limited() {
@@ -32,19 +33,11 @@ func (c *conn) attemptAtRate(batches []*batch, deadline time.Time) (debt time.Du
 		return 0, r
 	}
 	debt, r = c.attempt(&e, batches, 0, true)
-	switch {
-	case !r.limited():
+	if !r.limited() || !time.Now().Before(deadline) {
 		return debt, r
-	case c.isKafkaPython() && batches[0].ProducerID < 0 && r.byMessageRate():
-		// With several requests in flight, it would store them in reverse order after an error that it retries, or after its timeout.
-		if c.queued > 0 || c.awaitNextRequest(deadline) {
-			r.Error = wire.Errorf(wire.QuotaExceeded, "%s, and so is its overdraft; send records more slowly", r.Text())
-		}
-	case time.Now().Before(deadline):
-		c.session.DropRefusal()
-		return c.attempt(&e, batches, time.Until(deadline), false)
 	}
-	return 0, r
+	c.session.DropRefusal()
+	return c.attempt(&e, batches, time.Until(deadline), false)
 }
 
 // due returns until when the current request can wait for a rate, so that neither it nor those behind it time out.
@@ -61,11 +54,8 @@ func (c *conn) needsThrottle(millis int32, patience time.Duration) bool {
 	return int64(millis) > patience.Milliseconds() && !c.isKafkaPython()
 }
 
-func (c *conn) isKafkaPython() bool { return strings.HasPrefix(c.from.ID, "kafka-python") }
-
 // limited reports whether r, which may be nil, is the refusal of a rate.
 func (r *refusal) limited() bool { return r != nil && r.Code == wire.RateLimited }
 
-func (r *refusal) byMessageRate() bool {
-	return r.limit == plans.LimitMessages || r.limit == plans.LimitKeyMessages
-}
+// byRate is like limited, but false for a paused cluster.
+func (r *refusal) byRate() bool { return r.limited() && r.limit != "" }
