@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -83,5 +84,35 @@ func TestDeliveriesAreChargedAfterDelayedPushes(t *testing.T) {
 		if level := limiters[0].shard(c.ID).all()[c.ID].acc.buckets[limitMessages].Level; level >= 0 {
 			t.Errorf("%d gateways: the level is %d after 29 seconds, want a debt", n, level)
 		}
+	}
+}
+
+func TestDelayedRequestsAndTheirDeferredDebtAreBounded(t *testing.T) {
+	t.Parallel()
+	g, c := testLimiter(), clusterWith(limits(messageRate(10, 20), maxDelay(time.Minute)))
+	delay := func() *Delay {
+		req := push(1)
+		req.Fingerprint, req.DelayUntil = 1, start.Add(time.Minute)
+		_, report, _ := g.Admit(c, req, start)
+		return report.Delay
+	}
+	admit(t, g, c, push(20), start)
+	first := delay()
+	if first == nil {
+		t.Fatal("the first push is not delayed")
+	}
+	for range 3 {
+		g.Settle(admit(t, g, c, pop(), start), Outcome{Delivered: 1000}, start)
+	}
+	acc := &first.ledger.acc
+	if want := -acc.buckets[limitMessages].DebtFloor(); first.waiter.Debit != want {
+		t.Errorf("the deferred debt is %d, want %d", first.waiter.Debit, want)
+	}
+
+	for len(acc.waitlist.Waiters) < waitlist.MaxWaiters-1 {
+		acc.waitlist.Waiters = append(acc.waitlist.Waiters, new(waitlist.Waiter))
+	}
+	if delay() == nil || delay() != nil {
+		t.Error("want the last place taken, and the next push refused")
 	}
 }
