@@ -69,7 +69,8 @@ func (c *conn) attemptBeforeTimeout(e *encoder, batches []*batch) (debt time.Dur
 		retryIn := max(r.RetryAfter, time.Millisecond)
 		left := time.Until(due)
 		waited := c.waitReading(min(retryIn, left))
-		if c.endIfClientGone(); c.ending != nil {
+		c.endIfClientGone()
+		if c.ending != nil {
 			return 0, r
 		}
 		overdue = !waited || retryIn > left

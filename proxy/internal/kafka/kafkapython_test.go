@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
 
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -143,7 +144,8 @@ func TestRememberedRetriesAreBounded(t *testing.T) {
 
 func TestTheBudgetOfRefusalsStillSlowsKafkaPython(t *testing.T) {
 	t.Parallel()
-	for timeout, want := range map[time.Duration]time.Duration{-1: minFloodPause, time.Second: 50 * time.Millisecond, time.Hour: maxFloodPause} {
+	pauses := map[time.Duration]time.Duration{-1: minFloodPause, time.Second: 50 * time.Millisecond, time.Hour: maxFloodPause}
+	for timeout, want := range pauses {
 		if got := (&conn{timeout: timeout}).floodPause(); got != want {
 			t.Errorf("with a timeout of %v, the pause is %v, want %v", timeout, got, want)
 		}
