@@ -61,7 +61,7 @@ func (j *JWT) validate() error {
 func (c *Config) authentication() authn.Config {
 	cfg := authn.Config{Tenancy: c.Tenancy, Cell: c.Cell, Keys: c.Keys, DefaultTenant: DefaultTenant}
 	if j := c.JWT; j != nil {
-		cfg.JWT = &authn.JWT{Tokens: j.Tokens, RoleClaim: j.RoleClaim, RolesClaim: j.RolesClaim, SkipPaths: j.SkipPaths}
+		cfg.JWT = &authn.JWT{Tokens: j.Tokens, Keys: j.Keys, RoleClaim: j.RoleClaim, RolesClaim: j.RolesClaim, SkipPaths: j.SkipPaths}
 		for _, r := range j.Roles {
 			cfg.JWT.Roles = append(cfg.JWT.Roles, authn.Role(r))
 		}

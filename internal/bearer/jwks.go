@@ -46,13 +46,14 @@ type keySet struct {
 }
 
 // parseSet reads a JSON Web Key Set: its keys that may verify tokens of one of algs, in its order. Others are left out,
-// as RFC 7517 5 asks, and the first are reported in skipped; a shared secret is always left out. A set without a usable key is an
-// error, so that a mistake of its owner does not replace a good set.
+// as RFC 7517 5 asks, and the first are reported in skipped; a shared secret is always left out. A set without a usable key is how
+// its owner withdraws the last one. It is an error only if it has a malformed or private key, so that such a mistake does not replace a
+// good set.
 func parseSet(body []byte, algs []string) (set *keySet, skipped []error, err error) {
 	var doc struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
-	if err := json.Unmarshal(body, &doc); err != nil {
+	if err := json.Unmarshal(body, &doc); err != nil || doc.Keys == nil {
 		return nil, nil, errors.New("the response is not a JWKS")
 	}
 	var keys []Key
@@ -72,7 +73,8 @@ func parseSet(body []byte, algs []string) (set *keySet, skipped []error, err err
 			skipped = append(skipped, fmt.Errorf("key %d: %w", i, err))
 		}
 	}
-	if len(keys) == 0 {
+	invalid := func(raw json.RawMessage) bool { return checkPublicKey(raw) != nil }
+	if len(keys) == 0 && slices.ContainsFunc(doc.Keys, invalid) {
 		return nil, nil, errors.Join(append([]error{fmt.Errorf("none of the %d keys can be used", len(doc.Keys))}, skipped...)...)
 	}
 	return &keySet{keys: keys, text: fmt.Appendf(nil, `{"keys":[%s]}`, bytes.Join(texts, []byte{','}))}, skipped, nil
@@ -98,7 +100,7 @@ func CheckPublicSet(text []byte, algs []string) error {
 			return fmt.Errorf("key %d: %w", i, err)
 		}
 	}
-	if _, _, err := parseSet(text, algs); err != nil {
+	if set, _, err := parseSet(text, algs); err != nil || len(set.keys) == 0 {
 		return fmt.Errorf("no key is for signatures with %s", strings.Join(algs, " or "))
 	}
 	return nil

@@ -43,6 +43,9 @@ type Backup interface {
 // Source fetches a key set. It bounds what it reads, and its errors hold nothing of it.
 type Source func(ctx context.Context) ([]byte, error)
 
+// DefaultMaxAge is how long servers use fetched keys while their address fails.
+const DefaultMaxAge = 24 * time.Hour
+
 const (
 	defaultRefresh = time.Hour
 	defaultTimeout = 5 * time.Second
@@ -289,7 +292,7 @@ func (r *Remote) loadBackup(ctx context.Context, now time.Time) {
 	}
 }
 
-// use makes a JSON Web Key Set the current one, unless it has no usable key.
+// use makes a JSON Web Key Set the current one, unless parseSet refuses it.
 func (r *Remote) use(body []byte, fetched time.Time) error {
 	set, skipped, err := parseSet(body, r.cfg.Algorithms)
 	if err != nil {

@@ -170,7 +170,7 @@ func TestTheLastGoodSetServesThroughAnOutage(t *testing.T) {
 		"nothing":        text(""),
 		"null":           text("null"),
 		"a list":         text("[]"),
-		"no keys":        text(`{"keys":[]}`),
+		"no keys":        text(`{"error":"try later"}`),
 		"no key of use":  text(`{"keys":[{"kty":"oct","k":"AAAA","kid":"b"}]}`),
 		"keys of words":  text(`{"keys":["b"]}`),
 		"more than a MiB": func(w http.ResponseWriter, _ *http.Request) {
@@ -351,6 +351,27 @@ func TestAddressesOfKeySets(t *testing.T) {
 	}
 }
 
+func TestASetWithoutUsableKeysWithdrawsTheLastOne(t *testing.T) {
+	t.Parallel()
+	forEncryption := jwkOf("e", &pairs().rsa.PublicKey)
+	forEncryption["use"] = "enc"
+	for _, set := range [][]byte{[]byte(`{"keys":[]}`), setOf(forEncryption)} {
+		is := newIssuer(t, setOf(jwkOf("a", &pairs().rsa.PublicKey)))
+		r := is.remote(t, nil)
+		if got := ask(t, r, "RS256", pairs().rsa, "a", now); got != 0 {
+			t.Fatalf("before: %d", got)
+		}
+		is.serve(set)
+		r.Refresh(now.Add(time.Minute))
+		if got := ask(t, r, "RS256", pairs().rsa, "a", now.Add(time.Minute)); got != UnknownKey || r.Generation() != 2 {
+			t.Errorf("after %.40s: %d, generation %d", set, got, r.Generation())
+		}
+		if CheckPublicSet(set, algorithms) == nil {
+			t.Errorf("%.40s is accepted as an inline set", set)
+		}
+	}
+}
+
 func FuzzKeySet(f *testing.F) {
 	f.Add(setOf(jwkOf("a", &pairs().rsa.PublicKey), jwkOf("b", pairs().ed.Public()), jwkOf("c", pairs().ec["ES256"].Public())))
 	f.Add([]byte(`{"keys":[{"kty":"oct","k":"AAAA"}]}`))
@@ -361,7 +382,7 @@ func FuzzKeySet(f *testing.F) {
 			return
 		}
 		again, _, err := parseSet(set.text, algorithms)
-		if err != nil || len(set.keys) == 0 || len(again.keys) != len(set.keys) {
+		if err != nil || len(again.keys) != len(set.keys) {
 			t.Fatalf("%d keys, whose saved form gives %v", len(set.keys), err)
 		}
 		for _, k := range set.keys {

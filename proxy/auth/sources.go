@@ -30,7 +30,7 @@ type ExternalConfig struct {
 
 const (
 	defaultIssuerRefresh = 15 * time.Minute
-	defaultIssuerMaxAge  = 24 * time.Hour
+	defaultIssuerMaxAge  = bearer.DefaultMaxAge
 
 	// issuerPause is how long after one fetch a token with an unknown key id causes no other. Other services share the
 	// issuer with us.

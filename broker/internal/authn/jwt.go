@@ -15,6 +15,7 @@ import (
 // JWT configures tokens that clients send directly. broker.JWT documents the fields.
 type JWT struct {
 	Tokens                *bearer.Verifier
+	Keys                  *bearer.Remote
 	RoleClaim, RolesClaim string
 	Roles                 []Role
 	SkipPaths             []string
@@ -133,7 +134,7 @@ func credentialOf(h *fasthttp.RequestHeader) ([]byte, error) {
 	return nil, errTwoCredentials
 }
 
-// verify returns a token's claims. The signature check is cached until the keys change. Validity times are checked on
+// verify returns a token's claims. The signature check is cached until the keys change or expire. Validity times are checked on
 // every use, with the same comparisons as package bearer.
 func (c *jwtVerifier) verify(credential []byte, now time.Time) (*client, error) {
 	if len(credential) > bearer.MaxTokenBytes {
@@ -141,7 +142,8 @@ func (c *jwtVerifier) verify(credential []byte, now time.Time) (*client, error) 
 	}
 	tokens := c.cfg.Tokens
 	generation := tokens.Generation() // read first, so that a concurrent key change makes the entry stale
-	if who := c.cache.Get(credential); who != nil && who.generation == generation {
+	keysExpired := c.cfg.Keys != nil && !c.cfg.Keys.Usable(now)
+	if who := c.cache.Get(credential); who != nil && who.generation == generation && !keysExpired {
 		switch {
 		case !who.expires.IsZero() && !now.Before(who.expires.Add(tokens.Leeway())):
 			return nil, tokenError(bearer.Refuse(bearer.Expired, nil))

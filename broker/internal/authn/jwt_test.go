@@ -1,6 +1,11 @@
 package authn
 
 import (
+	"context"
+	"crypto/ed25519"
+	"encoding/base64"
+	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -36,6 +41,32 @@ func TestRememberedTokensEnd(t *testing.T) {
 	bad := []byte(string(token) + "A")
 	if _, err := c.verify(bad, now); err == nil || c.cache.Get(bad) != nil {
 		t.Error("a refused token is remembered")
+	}
+}
+
+func TestRememberedTokensEndWithTheirKeys(t *testing.T) {
+	t.Parallel()
+	private := ed25519.NewKeyFromSeed([]byte(testSecret))
+	public := base64.RawURLEncoding.EncodeToString(private.Public().(ed25519.PublicKey))
+	var outage error
+	source := func(context.Context) ([]byte, error) {
+		return fmt.Appendf(nil, `{"keys":[{"kty":"OKP","crv":"Ed25519","x":%q}]}`, public), outage
+	}
+	algorithms, now := []string{"EdDSA"}, time.Now()
+	keys, keysErr := bearer.NewRemote(bearer.RemoteConfig{Source: source, Algorithms: algorithms, MaxAge: time.Hour})
+	tokens, tokensErr := bearer.New(bearer.Config{Algorithms: algorithms, Keys: keys})
+	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"sub": "a", "exp": now.Add(48 * time.Hour).Unix()}).SignedString(private)
+	if err := errors.Join(keysErr, tokensErr, err); err != nil {
+		t.Fatal(err)
+	}
+	c := newJWTVerifier(&JWT{Tokens: tokens, Keys: keys}, uuid.New())
+	keys.Refresh(now)
+	outage = errors.New("status 404")
+	if _, err := c.verify([]byte(token), now.Add(time.Hour)); err != nil {
+		t.Errorf("during the outage: %v", err)
+	}
+	if _, err := c.verify([]byte(token), now.Add(2*time.Hour)); err == nil || wire.AsError(err).Code != wire.KeysUnavailable {
+		t.Errorf("after the keys have expired: %v", err)
 	}
 }
 

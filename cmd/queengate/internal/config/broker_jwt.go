@@ -146,7 +146,10 @@ func (c *JWT) keys(log *slog.Logger, algs []string, j *broker.JWT) (keys bearer.
 				"remove broker.jwt_jwks_url to keep the fixed key, or broker.jwt_public_key to follow the issuer's keys"))
 		}
 	case c.JWKSURL != "":
-		j.Keys, err = bearer.NewRemote(bearer.RemoteConfig{URL: c.JWKSURL, Algorithms: public, Refresh: c.JWKSRefresh, Timeout: c.JWKSTimeout, Log: log})
+		j.Keys, err = bearer.NewRemote(bearer.RemoteConfig{
+			URL: c.JWKSURL, Algorithms: public, Refresh: c.JWKSRefresh, Timeout: c.JWKSTimeout, Log: log,
+			MaxAge: max(bearer.DefaultMaxAge, 2*c.JWKSRefresh), // one failed refresh must not end the keys
+		})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("broker.jwt_jwks_url: %w", err))
 		}
