@@ -9,25 +9,65 @@ import (
 
 	"github.com/queengate/queengate/internal/findings"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
 )
 
-// allClusters holds the figures of every cluster that is not being deleted.
-type allClusters struct {
-	ids      []uuid.UUID
-	months   []string // the first day of each one's current month, which depends on its time zone
-	usage    []*clusterUsage
-	byID     map[uuid.UUID]*clusterUsage
-	backlogs []clusterBacklog
+// maxScrapes is the number of responses with the metrics of all clusters that a gateway holds at once: enough for a pair of
+// Prometheus servers.
+const maxScrapes = 2
+
+var errScrapesBusy = &wire.Error{
+	Code: wire.GatewayOverloaded, Detail: "other scrapes of all clusters are still running on this gateway", RetryAfter: time.Second,
 }
 
-type clusterBacklog struct {
-	slug       string
-	measuredAt time.Time
-	findings.Backlog
+// The metrics of queues and groups have the names that a broker reports to each tenant.
+var (
+	queueFamilies = []family{
+		{"queengate_queue_pending_messages", "gauge", "The backlog of the slowest group, or all without a group."},
+		{"queengate_queue_delayed_messages", "gauge", "Delayed jobs and timers that have not entered the queue yet."},
+		{"queengate_queue_dead_letters", "gauge", "Dead letters of all groups, including deleted ones."},
+	}
+	groupFamilies = []family{
+		{"queengate_group_pending_messages", "gauge", "Messages that the group has not finished."},
+		{"queengate_group_oldest_pending_age_seconds", "gauge", "Age of the oldest of those messages, or 0."},
+		{"queengate_group_retrying_messages", "gauge", "Pending messages that wait to be delivered again."},
+		{"queengate_group_throttled_messages", "gauge", "Pending messages that wait at the rate limit or on hold."},
+		{"queengate_group_failing", "gauge", "1 if a pending message has failed, or its lease has expired."},
+		{"queengate_group_paused", "gauge", "1 if the group is paused on the queue."},
+	}
+	omittedFamily  = family{"queengate_metrics_omitted", "gauge", "Queues or groups that were left out to limit the number of series."}
+	measuredFamily = family{
+		"queengate_cluster_measured_timestamp_seconds", "gauge", "When the cluster's queues, groups and storage were measured.",
+	}
+)
+
+// allClusters collects the metrics of every cluster that is not being deleted.
+type allClusters struct {
+	out    exposition
+	ids    []uuid.UUID
+	months []string // the first day of each one's current month, which depends on its time zone
+	usage  []*clusterUsage
+	byID   map[uuid.UUID]*clusterUsage
 }
 
 // getAllMetrics reports what the control database holds about all clusters.
 func getAllMetrics(c *call) (any, error) {
+	select {
+	case c.api.scrapes <- struct{}{}:
+	case <-c.ctx.Done():
+		return nil, errScrapesBusy
+	}
+	release := func() { <-c.api.scrapes }
+	res, err := readAllMetrics(c)
+	if err != nil {
+		release()
+		return nil, err
+	}
+	res.stream.done = release
+	return res, nil
+}
+
+func readAllMetrics(c *call) (*response, error) {
 	c.catchUp()
 	c.flushUsage()
 	all := allClusters{byID: map[uuid.UUID]*clusterUsage{}}
@@ -42,18 +82,16 @@ func getAllMetrics(c *call) (any, error) {
 		all.usage = append(all.usage, usage)
 		all.byID[cluster.ID] = usage
 	}
-	for _, load := range []func(*call) error{all.loadCounters, all.loadMonthMessages, all.loadBacklogs} {
+	for _, load := range []func(*call) error{all.loadBacklogs, all.loadCounters, all.loadMonthMessages} {
 		if err := load(c); err != nil {
 			return nil, err
 		}
 	}
-	var out exposition
-	out.writeBacklogs(all.backlogs)
-	out.writeUsage(all.usage)
-	if err := out.writeSchedules(c, all.ids); err != nil {
+	all.out.addLevels(all.usage)
+	if err := all.out.loadSchedules(c, all.ids); err != nil {
 		return nil, err
 	}
-	return &response{Body: out.text, text: true}, nil
+	return all.out.response()
 }
 
 // loadCounters sums the usage of each cluster's keys. The columns are in the order of usageCounters.
@@ -63,13 +101,13 @@ func (all *allClusters) loadCounters(c *call) error {
 		FROM queengate.usage_all u JOIN unnest($1::uuid[], $2::text[]::timestamp[]) m (cluster_id, start) USING (cluster_id, start)
 		WHERE period = 'month' AND u.start > now() AT TIME ZONE 'UTC' - interval '33 days' AND op <> 'storage'
 		GROUP BY 1, 2 ORDER BY 1, 2`, all.ids, all.months)
+	counters := all.out.counterTable()
 	var id uuid.UUID
 	var op string
 	var values [len(usageCounters)]int64
 	_, err := pgx.ForEachRow(rows, []any{&id, &op, &values}, func() error { // reports the query's error too
-		cluster := all.byID[id]
-		cluster.counters = append(cluster.counters, usageCounts{[]string{"op", op}, values})
-		return nil
+		counters.add(all.byID[id].Slug, []string{"op", op}, values[:]...)
+		return all.out.check()
 	})
 	return err
 }
@@ -89,6 +127,8 @@ func (all *allClusters) loadMonthMessages(c *call) error {
 func (all *allClusters) loadBacklogs(c *call) error {
 	rows, _ := c.db.Query(c.ctx, `SELECT cluster_id, measured_at, retained_bytes, backlog FROM queengate.backlogs
 		WHERE cluster_id = ANY ($1) ORDER BY 1`, all.ids)
+	queues, groups := all.out.table(queueFamilies...), all.out.table(groupFamilies...)
+	omitted, measured := all.out.table(omittedFamily), all.out.table(measuredFamily)
 	var id uuid.UUID
 	var measuredAt time.Time
 	var retained *int64
@@ -96,56 +136,23 @@ func (all *allClusters) loadBacklogs(c *call) error {
 	_, err := pgx.ForEachRow(rows, []any{&id, &measuredAt, &retained, &figures}, func() error {
 		cluster := all.byID[id]
 		cluster.retained = retained
-		b := clusterBacklog{slug: cluster.Slug, measuredAt: measuredAt}
-		err := json.Unmarshal(figures, &b.Backlog)
-		all.backlogs = append(all.backlogs, b)
-		return err
+		var b findings.Backlog
+		if err := json.Unmarshal(figures, &b); err != nil {
+			return err
+		}
+		for _, q := range b.Queues {
+			queues.add(cluster.Slug, []string{"queue", q.Queue}, q.Pending, q.Delayed, q.DeadLetters)
+		}
+		for _, g := range b.Groups {
+			labels := []string{"queue", g.Queue, "group", g.Group}
+			groups.add(cluster.Slug, labels, g.Pending, g.OldestSeconds, g.Retrying, g.Throttled, oneIf(g.Failing), oneIf(g.Paused))
+		}
+		omitted.add(cluster.Slug, []string{"kind", "queues"}, b.OmittedQueues)
+		omitted.add(cluster.Slug, []string{"kind", "groups"}, b.OmittedGroups)
+		measured.add(cluster.Slug, nil, measuredAt.Unix())
+		return all.out.check()
 	})
 	return err
-}
-
-// writeBacklogs uses the names of the metrics that a broker reports to each tenant.
-func (e *exposition) writeBacklogs(clusters []clusterBacklog) {
-	type queue = *findings.QueueBacklog
-	queueGauge := func(name, help string, valueOf func(queue) int64) {
-		e.metric("queengate_queue_"+name, "gauge", help)
-		for _, c := range clusters {
-			for i := range c.Queues {
-				q := &c.Queues[i]
-				e.sample(c.slug, valueOf(q), "queue", q.Queue)
-			}
-		}
-	}
-	queueGauge("pending_messages", "The backlog of the slowest group, or all without a group.", func(q queue) int64 { return q.Pending })
-	queueGauge("delayed_messages", "Delayed jobs and timers that have not entered the queue yet.", func(q queue) int64 { return q.Delayed })
-	queueGauge("dead_letters", "Dead letters of all groups, including deleted ones.", func(q queue) int64 { return q.DeadLetters })
-
-	type group = *findings.GroupBacklog
-	groupGauge := func(name, help string, valueOf func(group) int64) {
-		e.metric("queengate_group_"+name, "gauge", help)
-		for _, c := range clusters {
-			for i := range c.Groups {
-				g := &c.Groups[i]
-				e.sample(c.slug, valueOf(g), "queue", g.Queue, "group", g.Group)
-			}
-		}
-	}
-	groupGauge("pending_messages", "Messages that the group has not finished.", func(g group) int64 { return g.Pending })
-	groupGauge("oldest_pending_age_seconds", "Age of the oldest of those messages, or 0.", func(g group) int64 { return g.OldestSeconds })
-	groupGauge("retrying_messages", "Pending messages that wait to be delivered again.", func(g group) int64 { return g.Retrying })
-	groupGauge("throttled_messages", "Pending messages that wait at the rate limit or on hold.", func(g group) int64 { return g.Throttled })
-	groupGauge("failing", "1 if a pending message has failed, or its lease has expired.", func(g group) int64 { return oneIf(g.Failing) })
-	groupGauge("paused", "1 if the group is paused on the queue.", func(g group) int64 { return oneIf(g.Paused) })
-
-	e.metric("queengate_metrics_omitted", "gauge", "Queues or groups that were left out to limit the number of series.")
-	for _, c := range clusters {
-		e.sample(c.slug, c.OmittedQueues, "kind", "queues")
-		e.sample(c.slug, c.OmittedGroups, "kind", "groups")
-	}
-	e.metric("queengate_cluster_measured_timestamp_seconds", "gauge", "When the cluster's queues, groups and storage were measured.")
-	for _, c := range clusters {
-		e.sample(c.slug, c.measuredAt.Unix())
-	}
 }
 
 func oneIf(condition bool) int64 {

@@ -89,6 +89,8 @@ type API struct {
 	writer *fair.Places[uuid.UUID]
 	// readers has a slot for each connection of the pool, so that reads wait by tenant here and not in order of arrival there.
 	readers *fair.Places[uuid.UUID]
+	// scrapes has an element for each response with the metrics of all clusters that is in memory.
+	scrapes chan struct{}
 	// budgets maps the id of a console user to a *rate.Limiter.
 	budgets sync.Map
 
@@ -107,7 +109,7 @@ type API struct {
 
 // New returns an API, and makes the gateway record usage, refusals, demand and audit entries for it. It does no I/O.
 func New(o Options) *API {
-	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: newWriter()}
+	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: newWriter(), scrapes: make(chan struct{}, maxScrapes)}
 	if o.Pool != nil {
 		a.readers = fair.NewPlaces[uuid.UUID](int(o.Pool.Config().MaxConns), 1, fair.NoLimit, nil)
 	}

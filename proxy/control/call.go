@@ -41,7 +41,8 @@ type call struct {
 	members  map[string]any // the same without a type, which shows the fields that were given
 	prepared any            // the result of route.prepare
 
-	readyCells, cellProblems []string // see checkCells
+	readyCells, cellProblems []string          // see checkCells
+	unsuitableCells          map[string]string // the cause, by slug
 
 	// tenant and cluster come from the path or, in the console, from the host or X-Queen-Act-Cluster.
 	tenant, cluster uuid.UUID
@@ -59,7 +60,8 @@ type response struct {
 	Body     jsontext.Value
 	ETag     string
 	replayed bool
-	text     bool // Body has the type route.text
+	text     bool    // Body has the type route.text
+	stream   *stream // replaces Body, and has that type too
 }
 
 func newResponse(out any) (*response, error) {
@@ -83,6 +85,11 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, console bool, method
 		a.writeError(w, r, err)
 		return
 	}
+	if res.stream != nil {
+		writeHeader(w, http.StatusOK, c.route.text+"; charset=utf-8")
+		res.stream.send(w)
+		return
+	}
 	if res.text {
 		write(w, http.StatusOK, c.route.text+"; charset=utf-8", res.Body)
 		return
@@ -102,11 +109,15 @@ func writeJSON(w http.ResponseWriter, status int, body []byte) {
 }
 
 func write(w http.ResponseWriter, status int, contentType string, body []byte) {
+	writeHeader(w, status, contentType)
+	_, _ = w.Write(body) // fails only if the client has gone
+}
+
+func writeHeader(w http.ResponseWriter, status int, contentType string) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
-	_, _ = w.Write(body) // fails only if the client has gone
 }
 
 func (c *call) handle(methods map[string]*route) (_ *response, err error) {

@@ -1,10 +1,7 @@
 package control
 
 import (
-	"fmt"
 	"net/url"
-	"strconv"
-	"strings"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -12,52 +9,11 @@ import (
 	"github.com/queengate/queengate/plans"
 )
 
-const prometheusType = "text/plain; version=0.0.4"
-
-var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
-
-// exposition builds a response in the Prometheus text format.
-type exposition struct {
-	text   []byte
-	name   string // of the current metric
-	header string // of that metric, until its first sample
-}
-
-// metric starts a metric. It is left out unless a sample follows.
-func (e *exposition) metric(name, kind, help string) {
-	e.name = name
-	e.header = fmt.Sprintf("# HELP %s %s\n# TYPE %[1]s %[3]s\n", name, help, kind)
-}
-
-// sample adds a series of the current metric. labels alternates between names and values.
-func (e *exposition) sample(cluster string, value int64, labels ...string) {
-	text := append(e.text, e.header...)
-	text = append(text, e.name...)
-	text = append(text, `{cluster="`...)
-	text = append(text, cluster...) // a slug needs no escaping
-	for i := 0; i < len(labels); i += 2 {
-		text = append(text, `",`...)
-		text = append(text, labels[i]...)
-		text = append(text, `="`...)
-		text = append(text, labelEscaper.Replace(labels[i+1])...)
-	}
-	text = append(text, `"} `...)
-	text = strconv.AppendInt(text, value, 10)
-	e.text, e.header = append(text, '\n'), ""
-}
-
-// clusterUsage is a cluster's usage in its current month.
+// clusterUsage is what a cluster has used of its quotas.
 type clusterUsage struct {
 	*plans.Cluster
-	counters      []usageCounts
 	retained      *int64 // nil if it is unknown
 	monthMessages int64
-}
-
-// usageCounts are the values of usageCounters for one set of labels.
-type usageCounts struct {
-	labels []string
-	values [len(usageCounters)]int64
 }
 
 // getMetrics reports the usage and schedules of the request's cluster.
@@ -76,34 +32,44 @@ func getMetrics(c *call) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster := &clusterUsage{Cluster: u.cluster, retained: u.retained, monthMessages: u.levels.MonthMessages}
+	var out exposition
+	counters := out.counterTable()
 	for _, r := range rows {
 		if r.Start.Format("2006-01") == u.month { // another gateway may be in the next month already
-			cluster.counters = append(cluster.counters, usageCounts{[]string{"key", r.Key, "op", r.Op}, countersOf(&r)})
+			values := countersOf(&r)
+			counters.add(u.cluster.Slug, []string{"key", r.Key, "op", r.Op}, values[:]...)
 		}
 	}
-	var out exposition
-	out.writeUsage([]*clusterUsage{cluster})
-	if err := out.writeSchedules(c, []uuid.UUID{c.cluster}); err != nil {
+	out.addLevels([]*clusterUsage{{Cluster: u.cluster, retained: u.retained, monthMessages: u.levels.MonthMessages}})
+	if err := out.loadSchedules(c, []uuid.UUID{c.cluster}); err != nil {
 		return nil, err
 	}
-	return &response{Body: out.text, text: true}, nil
+	return out.response()
 }
 
-func (e *exposition) writeUsage(clusters []*clusterUsage) {
-	for i, name := range usageCounters {
-		e.metric("queengate_cluster_"+name+"_total", "counter", "Usage since the start of the month: "+name+".")
-		for _, c := range clusters {
-			for _, counts := range c.counters {
-				e.sample(c.Slug, counts.values[i], counts.labels...)
-			}
-		}
+// response returns the finished exposition, or refuses one that is too large.
+func (e *exposition) response() (*response, error) {
+	if err := e.check(); err != nil {
+		return nil, err
 	}
+	return &response{stream: &stream{size: e.textBytes, write: e.writeText}}, nil
+}
+
+// counterTable adds the metrics of usageCounters.
+func (e *exposition) counterTable() *seriesTable {
+	var families []family
+	for _, name := range usageCounters {
+		families = append(families, family{"queengate_cluster_" + name + "_total", "counter", "Usage since the start of the month: " + name + "."})
+	}
+	return e.table(families...)
+}
+
+func (e *exposition) addLevels(clusters []*clusterUsage) {
 	gauge := func(name, help string, valueOf func(*clusterUsage) *int64) {
-		e.metric("queengate_cluster_"+name, "gauge", help)
+		table := e.table(family{"queengate_cluster_" + name, "gauge", help})
 		for _, c := range clusters {
 			if value := valueOf(c); value != nil {
-				e.sample(c.Slug, *value)
+				table.add(c.Slug, nil, *value)
 			}
 		}
 	}
@@ -113,22 +79,20 @@ func (e *exposition) writeUsage(clusters []*clusterUsage) {
 	gauge("month_limit_messages", "The monthly quota.", func(c *clusterUsage) *int64 { return c.Limits.MonthlyMessages })
 }
 
-// writeSchedules adds two series for each schedule of the clusters.
-func (e *exposition) writeSchedules(c *call, clusters []uuid.UUID) error {
+// loadSchedules adds two series for each schedule of the clusters.
+func (e *exposition) loadSchedules(c *call, clusters []uuid.UUID) error {
 	rows, _ := c.db.Query(c.ctx, `SELECT c.slug, s.name, dropped_ticks, greatest(extract(epoch FROM now - next_tick), 0)::bigint
 		FROM queengate.schedules s JOIN queengate.clusters c ON c.id = s.cluster_id, queengate.schedule_clock() AS now
-		WHERE s.cluster_id = ANY ($1) ORDER BY 1, 2`, clusters) // CollectRows reports the error
-	schedules, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
-		Cluster, Name    string
-		Dropped, Overdue int64
-	}])
-	e.metric("queengate_cluster_schedule_dropped_ticks_total", "counter", "Ticks that were refused, or overtaken by a later tick.")
-	for _, s := range schedules {
-		e.sample(s.Cluster, s.Dropped, "schedule", s.Name)
-	}
-	e.metric("queengate_cluster_schedule_overdue_seconds", "gauge", "How long the current tick has waited to be pushed.")
-	for _, s := range schedules {
-		e.sample(s.Cluster, s.Overdue, "schedule", s.Name)
-	}
+		WHERE s.cluster_id = ANY ($1) ORDER BY 1, 2`, clusters)
+	schedules := e.table(
+		family{"queengate_cluster_schedule_dropped_ticks_total", "counter", "Ticks that were refused, or overtaken by a later tick."},
+		family{"queengate_cluster_schedule_overdue_seconds", "gauge", "How long the current tick has waited to be pushed."},
+	)
+	var cluster, name string
+	var dropped, overdue int64
+	_, err := pgx.ForEachRow(rows, []any{&cluster, &name, &dropped, &overdue}, func() error { // reports the query's error too
+		schedules.add(cluster, []string{"schedule", name}, dropped, overdue)
+		return e.check()
+	})
 	return err
 }

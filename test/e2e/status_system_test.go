@@ -101,6 +101,18 @@ func TestOperatorSeesFindingsAndBacklogsOfAllClusters(t *testing.T) {
 		}
 	}
 
+	// The last query of a scrape fails. Neither that nor a response without a body may keep a place from later scrapes.
+	_, err := s.db.Exec(t.Context(), "ALTER FUNCTION queengate.schedule_clock RENAME TO missing_clock")
+	noError(t, err)
+	for range 3 {
+		reader.want(500, "GET /metrics", nil)
+	}
+	_, err = s.db.Exec(t.Context(), "ALTER FUNCTION queengate.missing_clock RENAME TO schedule_clock")
+	noError(t, err)
+	for range 3 {
+		reader.want(200, "HEAD /metrics", nil)
+	}
+
 	tenant, _ := op.newTenant()
 	_, admin := op.newMember(tenant, "admin")
 	for _, path := range []string{"/findings", "/backlogs", "/metrics"} {
