@@ -173,10 +173,8 @@ func (g *gateway) presenceOptions() presence.Options {
 // come before all that reach Redis, brokers, tenants or a certificate authority.
 func (g *gateway) addAnnouncer() {
 	o := g.presenceOptions()
-	if g.options.cacheControlData {
-		o.File = g.options.dir.Path("control.lineage")
-	}
 	if g.options.dir != nil {
+		o.File = g.options.dir.Path("control.lineage")
 		o.HeartbeatFile = g.options.dir.Path("control.heartbeat")
 	}
 	announcer, serving := presence.NewAnnouncer(o), g.health["gateway"]

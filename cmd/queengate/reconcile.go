@@ -32,7 +32,8 @@ func runReconcile(ctx context.Context, in *invocation) error {
 	c, err := in.load(func(fs *flag.FlagSet) {
 		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; without one, that of the settings or the data folder")
 		fs.BoolVar(&want.automatic, "repair", false, "make the repairs that need no decision; none deletes the only copy of a cluster")
-		fs.BoolVar(&r.TakeOver, "take-over", false, "make the cells serve this control database instead of one that is read-only or down")
+		fs.BoolVar(&r.TakeOver, "take-over", false,
+			"declare that this control database is production: the cells serve it, and it sends webhooks and email")
 		fs.StringVar(&lostEpoch, "confirm-loss", "", "tell the tenants that the listed epoch `CELL@TIME` has undone their writes")
 		fs.TextVar(&want.wipe, "wipe", uuid.Nil, "delete the orphaned, deleted or misplaced data with this `id` for good")
 		fs.TextVar(&want.assign, "assign", uuid.Nil, "serve the cluster with this `id` from --cell, with the data that the cell has")

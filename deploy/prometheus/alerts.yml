@@ -55,6 +55,14 @@ groups:
           summary: 'An operator webhook has not accepted a billing event for {{ $value | humanizeDuration }}.'
           description: 'Statements may go uncollected. Fix the receiver, and resend the failed deliveries.'
           runbook: docs/operations/runbook.md#queengatebillingwebhookfailing
+      - alert: QueengateNotificationsHeld
+        expr: 'max(queengate_notifications_held) > 0'
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No webhooks or email are sent, because the control database was restored or copied.'
+          description: 'If this database is production, run queengate reconcile --take-over.'
+          runbook: docs/operations/runbook.md#queengatenotificationsheld
       - alert: QueengateCertificateExpiring
         expr: 'max by (kind) (queengate_tls_certificates{kind!="custom", state="expiring"}) > 0'
         for: 15m
@@ -343,8 +351,8 @@ groups:
         expr: 'increase(queengate_broker_control_conflicts_total[2m]) > 10'
         labels: {severity: critical}
         annotations:
-          summary: 'Gateways of two control databases are calling {{ $labels.instance }}.'
-          description: 'One is probably a restored copy. Stop its gateways, or it takes the cell over when production is down.'
+          summary: '{{ $labels.instance }} refuses the gateways of a second control database.'
+          description: 'It is probably a restored copy. Stop its gateways or, if it replaces production, run queengate reconcile --take-over.'
           runbook: docs/operations/runbook.md#queengatecontroldatabaseconflict
       - alert: QueengateJanitorErrors
         expr: 'rate(queengate_janitor_errors_total[15m]) > 0'

@@ -161,6 +161,19 @@ tests:
         eval_time: 85m
         exp_samples: []
 
+  - name: a restored control database is taken over after 20 minutes
+    interval: 1m
+    input_series:
+      - {series: 'queengate_notifications_held{instance="g1"}', values: 1x20 0x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="QueengateNotificationsHeld"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples: []
+
   - name: a mail server fails for an hour, and then accepts some emails
     interval: 1m
     input_series:

@@ -111,8 +111,8 @@ const (
 	Unknown  Verdict = ""         // the broker is unreachable or without its database
 	Accepted Verdict = "accepted" // the cell serves this control database
 	Moved    Verdict = "moved"    // Accepted, and it has the last heartbeat of the database that running gateways used before
-	Waiting  Verdict = "waiting"  // it will, if the gateways of the one that it serves stay silent
-	Refused  Verdict = "refused"  // it serves another, and has refused this one while the other's gateways ran
+	Waiting  Verdict = "waiting"  // it may, if the gateways of the one that it serves stay silent
+	Refused  Verdict = "refused"  // it serves another, and only the operator can change that
 	Copy     Verdict = "copy"     // Refused, and this database is an older state of that one
 )
 

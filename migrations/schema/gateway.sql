@@ -346,6 +346,7 @@ CREATE TABLE queengate.epochs (
     last_write_at timestamp with time zone,
     lost_until timestamp with time zone,
     postponement text,
+    holds_notifications boolean NOT NULL DEFAULT false,
     PRIMARY KEY (id),
     CHECK (postponement = ANY (ARRAY['pending'::text, 'done'::text]))
 );

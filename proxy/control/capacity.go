@@ -25,13 +25,15 @@ type capacityReport struct {
 	cells                   []wire.Cell
 	tableBytes, purgeDelays map[string]float64
 	billingDelay            float64
+	notificationsHeld       bool
 }
 
 func (a *API) readCapacity(ctx context.Context) (r capacityReport, err error) {
 	err = pg.Wrap(a.opts.Pool).QueryRow(ctx, `SELECT (SELECT json_agg(c) FROM queengate.cell_capacity c WHERE status <> 'dead'),
 		(SELECT json_object_agg(relname, pg_total_relation_size(oid)) FROM pg_class WHERE relnamespace = 'queengate'::regnamespace AND relkind = 'r'),
 		(SELECT json_object_agg(name, seconds) FROM queengate.purge_delays),
-		queengate.billing_webhook_delay()`).Scan(&r.cells, &r.tableBytes, &r.purgeDelays, &r.billingDelay)
+		queengate.billing_webhook_delay(), queengate.notifications_held()`).
+		Scan(&r.cells, &r.tableBytes, &r.purgeDelays, &r.billingDelay, &r.notificationsHeld)
 	return r, err
 }
 
@@ -51,6 +53,8 @@ func (a *API) collectCapacity(s metric.Scrape) {
 		s.Gauge("queengate_cell_capacity_bytes", "Disk space for a cell's database, as the operator has set it; 0 if unknown.", float64(c.CapacityBytes), "cell", c.Slug)
 	}
 	s.Gauge("queengate_billing_webhook_delay_seconds", "Age of the oldest billing event that an operator webhook has not accepted; 0 if there is none.", r.billingDelay)
+	s.Gauge("queengate_notifications_held", "1 while webhooks and email wait, because the control database was restored or copied.",
+		float64(oneIf(r.notificationsHeld)))
 	for table, bytes := range r.tableBytes {
 		s.Gauge("queengate_control_table_bytes", "Size of a table of the control database, with its indexes.", bytes, "table", table)
 	}

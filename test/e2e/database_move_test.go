@@ -99,6 +99,13 @@ func (f *movingFleet) wantAudited(rollbacks, postponements int) {
 	}
 }
 
+func (f *movingFleet) wantHeld(want bool) {
+	f.t.Helper()
+	if held := f.ask(f.control, "SELECT queengate.notifications_held()") == "t"; held != want {
+		f.t.Fatalf("the hold on webhooks and email is %t, want %t", held, want)
+	}
+}
+
 // It follows docs/operations/moving-the-control-database.md.
 func TestGatewaysRestartOneByOneOntoAMovedControlDatabase(t *testing.T) {
 	t.Parallel()
@@ -114,6 +121,7 @@ func TestGatewaysRestartOneByOneOntoAMovedControlDatabase(t *testing.T) {
 	f.control = f.copyOf(f.control)
 	restartGateways()
 	f.wantAudited(0, 0)
+	f.wantHeld(false)
 	if n := metric(t, "http://"+f.Brokers[0].Ops+"/metrics", "queengate_broker_control_conflicts_total"); n != 0 {
 		t.Errorf("the move has counted %v conflicts", n)
 	}
@@ -122,12 +130,14 @@ func TestGatewaysRestartOneByOneOntoAMovedControlDatabase(t *testing.T) {
 	old := f.control
 	f.control = f.copyOf(old)
 	f.reconcile(1, "cannot take the cell over", "--take-over")
+	f.wantHeld(true)
 	f.alter(old, "ALLOW_CONNECTIONS false")
 	f.reconcile(1, "queengate reconcile --take-over")
 	f.reconcile(0, "the cells agree", "--take-over")
 	f.pushThroughEachGateway()
 	restartGateways()
 	f.wantAudited(0, 1)
+	f.wantHeld(false)
 }
 
 func TestServersRestartOneByOneOntoAMovedDatabaseWithBothSchemas(t *testing.T) {
@@ -148,6 +158,25 @@ func TestServersRestartOneByOneOntoAMovedDatabaseWithBothSchemas(t *testing.T) {
 		return popped == 10
 	})
 	f.wantAudited(0, 0)
+	f.wantHeld(false)
+}
+
+func TestARestoredDatabaseWithBothSchemasServesButHoldsItsNotifications(t *testing.T) {
+	t.Parallel()
+	f := startMovingFleet(t, 1, "control")
+	gateway, broker := f.Gateways[0], f.Brokers[0]
+	f.control = f.copyOf(f.control)
+	f.cell = f.control
+	gateway.Kill()
+	broker.Kill()
+	f.start(broker, gateway)
+	f.pushThroughEachGateway()
+	f.reconcile(0, "held notifications")
+	if held := metric(t, "http://"+gateway.Ops+"/metrics", "queengate_notifications_held"); held != 1 {
+		t.Errorf("queengate_notifications_held is %v", held)
+	}
+	f.reconcile(0, "the cells agree", "--take-over")
+	f.wantHeld(false)
 }
 
 func TestTenantsHearOfARestoredDumpOnlyIfItLostWrites(t *testing.T) {
@@ -165,6 +194,7 @@ func TestTenantsHearOfARestoredDumpOnlyIfItLostWrites(t *testing.T) {
 	f.control, f.cell = f.copyOf(f.control), f.copyOf(f.cell)
 	f.start(broker, gateway)
 	f.wantAudited(0, 0)
+	f.wantHeld(false)
 	if out := f.reconcile(0, "no loss is known"); strings.Contains(out, "undone") {
 		t.Errorf("reconcile claims a loss:\n%s", out)
 	}
@@ -174,7 +204,9 @@ func TestTenantsHearOfARestoredDumpOnlyIfItLostWrites(t *testing.T) {
 	f.control = f.copyOf(f.control)
 	pushAndStop()
 	f.ask(f.cell, "INSERT INTO queen.log_writes VALUES (now() + interval '1 minute', '{}')") // as the migration of an older backup does
-	f.start(broker, gateway)
+	f.start(broker)
+	f.reconcile(0, "the cells agree", "--take-over")
+	f.start(gateway)
 	f.wantAudited(1, 1)
 	f.reconcile(0, "later writes are undone, so repeat them")
 

@@ -104,11 +104,7 @@ func TestACopyCannotHarmItsOriginal(t *testing.T) {
 		func() { gateway.Kill(); control.Stop(); stack.StartServers(t, gateway); wantRefused(); control.Start() },
 		func() { standby.AwaitReplay(control); control.Stop(); standby.Promote() },
 	} {
-		began := time.Now()
 		event()
-		if took := time.Since(began); took > 40*time.Second {
-			t.Errorf("production waited for %v, as a restored database would", took)
-		}
 		serveFor(3 * time.Second)
 		wantRefused()
 	}
@@ -121,7 +117,7 @@ func TestACopyCannotHarmItsOriginal(t *testing.T) {
 	gateway.Kill()
 	s.Brokers[0].Stop(t)
 	stack.StartServers(t, s.Brokers[0])
-	time.Sleep(50 * time.Second) // longer than a recovery waits
+	time.Sleep(50 * time.Second) // longer than a broker of 0.11.0 waits for silent gateways
 	wantRefused()
 	if n := outbound.Load(); n != 0 {
 		t.Fatalf("the copy has used Redis %d times while production was down", n)

@@ -143,9 +143,6 @@ func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verd
 	}
 	lost = lost || g.failing
 	silence := min(now.Sub(c.first), now.Sub(g.heard), now.Sub(g.heardElsewhere))
-	if lost { // other brokers may hear the owner
-		silence = min(silence, restartSilence)
-	}
 	g.progress.observe(g.record.Owner, now)
 	complete, ownerRuns := g.record.complete(l), now.Sub(g.heard) < restartSilence
 	rival := g.record.isRival(l)
@@ -172,7 +169,9 @@ func (g *Guard) decide(l lineage.Lineage, reason lineage.Reason) (_ lineage.Verd
 		return lineage.Waiting, true
 	case !ownerRuns && lost:
 		return lineage.Unknown, false
-	case !ownerRuns, g.heard.Before(c.first): // they may have stopped just now
+	case complete && !ownerRuns: // another broker has heard them more recently
+		return lineage.Waiting, false
+	case lost && g.heard.Before(c.first): // another broker may have accepted it
 		return lineage.Waiting, false
 	}
 	if g.record.addRival(l[0]) {
@@ -217,11 +216,7 @@ func (g *Guard) admit(l lineage.Lineage, silence time.Duration, now time.Time) b
 	if owner := g.record.Owner; owner.ID() != before.ID() {
 		g.owner.Store(owner.ID())
 		g.requestSync()
-		level := slog.LevelInfo
-		if silence >= restoreSilence {
-			level = slog.LevelWarn
-		}
-		g.deps.Log.Log(context.Background(), level, "serving a new incarnation of the control database", "incarnation", owner.ID(), "previous", before.ID())
+		g.deps.Log.Info("serving a new incarnation of the control database", "incarnation", owner.ID(), "previous", before.ID())
 	} else if now.Sub(g.synced) >= syncInterval || before[0].Heartbeat == 0 && owner[0].Heartbeat > 0 {
 		g.requestSync()
 	}

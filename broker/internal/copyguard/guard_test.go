@@ -94,7 +94,8 @@ func (c *testCell) run(seconds int, gateways ...string) {
 // In each case production is incarnation a at heartbeat 5, and x is a copy of it.
 func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 	t.Parallel()
-	const production, copied, waiting, recovered = "a:5=accepted", "x:9,a:2=copy", "x:9,a:2=waiting", "x:9,a:2=accepted"
+	const production, copied, recovered = "a:5=accepted", "x:9,a:2=copy", "x:9,a:2=accepted"
+	const takeOver = "x:9,a:2 take-over=accepted"
 	const readOnly, moved = "a:5 read-only=accepted", "x:9,a:5=accepted"
 	pool := pgtest.New(t, migrations.Broker)
 	for name, test := range map[string]func(c *testCell){
@@ -119,9 +120,9 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 			c.run(2, "c:8,a:*=accepted", copied)
 		},
 		"everything restarts beside a copy": func(c *testCell) {
-			c.run(20, waiting)
+			c.run(20, copied)
 			c.brokers = []*Guard{c.newBroker(), c.newBroker()}
-			c.run(30, waiting)
+			c.run(30, copied)
 			c.run(4, "b:6,a:5=accepted")
 			c.run(2, production, copied)
 		},
@@ -137,17 +138,32 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 		"the copy is first after the brokers were cut off": func(c *testCell) {
 			c.run(2, production, copied)
 			c.advance(time.Hour)
-			c.run(10, "y:9,a:2=waiting")
+			c.run(10, "y:9,a:2=copy")
 		},
-		"an outage of the cell does not count as silence": func(c *testCell) {
+		"a copy gains nothing from an outage of the cell": func(c *testCell) {
 			c.down = true
 			c.run(60, "x:9,a:2=")
 			c.down = false
-			c.run(10, waiting)
+			c.run(10, copied)
 		},
-		"a recovery takes over, and the original cannot return": func(c *testCell) {
-			c.run(44, waiting)
-			c.run(2, recovered)
+		"a copy never takes over from silent gateways": func(c *testCell) {
+			c.run(120, copied, "unrelated:1=refused")
+			c.run(1, production)
+		},
+		"everything restarts again before a followed database has a heartbeat": func(c *testCell) {
+			c.run(1, "b:0,a:*=accepted")
+			c.run(1, "c:0,b:*,a:*=accepted")
+			c.brokers = []*Guard{c.newBroker(), c.newBroker()}
+			c.run(10, copied)
+			c.run(4, "d:0,a:5=accepted")
+		},
+		"production needs the operator only if it is too far ahead of the cell's record": func(c *testCell) {
+			c.run(4, "f:e,e:d,d:c,c:b,b:a,a:9=accepted")
+			c.run(10, "l:k,k:j,j:i,i:h,h:g,g:f=refused")
+			c.run(1, "l:k,k:j,j:i,i:h,h:g,g:f take-over=accepted")
+		},
+		"the operator confirms a recovery, and the original cannot return": func(c *testCell) {
+			c.run(6, takeOver)
 			c.run(2, recovered, "a:6=refused", "b:7,a:*=refused")
 		},
 		"refused copies never take over, through restarts of everything": func(c *testCell) {
@@ -161,9 +177,9 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 			c.run(8, production, "x:9,a:5=copy")
 			c.run(60, readOnly, "x:9,a:5=copy")
 		},
-		"a recovery takes over beside a refused copy": func(c *testCell) {
+		"the operator confirms a recovery beside a refused copy": func(c *testCell) {
 			c.run(4, production, copied)
-			c.run(46, "r:9,a:2=accepted", copied)
+			c.run(6, "r:9,a:2 take-over=accepted", copied)
 		},
 		"the operator gives a refused copy the cell, which then restarts like any owner": func(c *testCell) {
 			c.run(4, production, copied)
@@ -173,11 +189,11 @@ func TestOneControlDatabaseOwnsTheCell(t *testing.T) {
 			c.run(4, "y:0,x:9,a:2=accepted")
 		},
 		"a refused original does not keep its successor or its backups from the cell": func(c *testCell) {
-			c.run(46, recovered)
+			c.run(6, takeOver)
 			c.run(2, recovered, "a:6=refused")
 			c.run(60, "a:6=refused")
 			c.run(4, "y:0,x:9,a:2=accepted")
-			c.run(46, "r:b,a:1=accepted")
+			c.run(6, "r:b,a:1 take-over=accepted")
 		},
 		"a gateway that follows a failover ends the refusal of the new primary": func(c *testCell) {
 			c.run(8, production, "b:9,a:4=copy")

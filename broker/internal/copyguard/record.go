@@ -10,19 +10,21 @@ import (
 const (
 	// restartSilence is how long the owner's gateways must be silent before a database with its last heartbeat replaces it.
 	restartSilence = 3 * time.Second
-	// restoreSilence is the same for any other database.
-	restoreSilence = 45 * time.Second
-	maxFormer      = 16
-	maxRivals      = 64
+	// returnTime is how long the owner can then return with a newer heartbeat.
+	returnTime = 45 * time.Second
+	maxFormer  = 16
+	maxRivals  = 64
 )
 
 // record says which control database owns the cell. Brokers share it through the cell's database. Its slices are immutable.
 type record struct {
 	Term  int64           `json:"term"` // rises with each change of owner
 	Owner lineage.Lineage `json:"owner"`
+	// Inherited is the last heartbeat from before the owner. The owner's lineage hides it if a gateway has followed.
+	Inherited lineage.Incarnation `json:"inherited,omitzero"`
 	// Former has the owner's earlier incarnations, which gateways present until they reconnect.
 	Former []string `json:"former,omitempty"`
-	// Rivals were refused while the owner's gateways ran, each with its heartbeat at that time. Newest first.
+	// Rivals were refused, each with its heartbeat at that time. Newest first.
 	Rivals []lineage.Incarnation `json:"rivals,omitempty"`
 	// A database with the heartbeat Displaced gets the cell back until ReturnBy.
 	Displaced lineage.Incarnation `json:"displaced,omitzero"`
@@ -51,7 +53,7 @@ func (r *record) admit(l lineage.Lineage, local string, silence time.Duration, n
 		r.takeOver(l, true, now)
 	case r.isRival(l):
 		return false
-	case silence >= restoreSilence, silence >= restartSilence && r.complete(l):
+	case silence >= restartSilence && r.complete(l):
 		r.takeOver(l, false, now)
 	default:
 		return false
@@ -70,7 +72,7 @@ func (r *record) takeOver(l lineage.Lineage, certain bool, now time.Time) {
 	old := r.Owner[0]
 	r.Displaced, r.ReturnBy = lineage.Incarnation{ID: old.ID, Heartbeat: max(old.Heartbeat, l.Heartbeat(old.ID)+1)}, time.Time{}
 	if !certain && r.complete(l) {
-		r.ReturnBy = now.Add(restoreSilence)
+		r.ReturnBy = now.Add(returnTime)
 	}
 	if r.complete(l) {
 		r.replaceOwner(l, withID(r.Former, old.ID))
@@ -81,6 +83,7 @@ func (r *record) takeOver(l lineage.Lineage, certain bool, now time.Time) {
 }
 
 func (r *record) replaceOwner(l lineage.Lineage, former []string) {
+	r.Inherited = r.lastHeartbeat()
 	r.Term, r.Owner, r.Former = r.Term+1, l, former
 	r.Rivals = slices.DeleteFunc(slices.Clone(r.Rivals), func(in lineage.Incarnation) bool { return in.ID == l.ID() })
 }
@@ -119,8 +122,20 @@ func withID(ids []string, id string) []string {
 
 // complete reports whether l has the owner's last heartbeat, as after a restart or a failover without loss.
 func (r *record) complete(l lineage.Lineage) bool {
+	last := r.lastHeartbeat()
+	return l.Heartbeat(last.ID) >= last.Heartbeat
+}
+
+// lastHeartbeat returns the newest heartbeat of the owner that the cell has seen, or zero.
+func (r *record) lastHeartbeat() lineage.Incarnation {
 	last := slices.IndexFunc(r.Owner, func(in lineage.Incarnation) bool { return in.Heartbeat > 0 })
-	return last < 0 || l.Heartbeat(r.Owner[last].ID) >= r.Owner[last].Heartbeat
+	switch {
+	case last < 0:
+		return lineage.Incarnation{}
+	case r.Owner[last].Heartbeat == lineage.Followed && r.Inherited.ID != "":
+		return r.Inherited
+	}
+	return r.Owner[last]
 }
 
 // ahead reports whether the owner descends from one of l's incarnations, and has at least as much of it.
@@ -135,6 +150,9 @@ func (r *record) merge(stored record) {
 	case stored.Owner.ID() == r.Owner.ID():
 		r.Term, r.Owner = max(r.Term, stored.Term), r.Owner.Merge(stored.Owner)
 		r.Move.merge(stored.Move)
+		if stored.Inherited.Heartbeat > r.Inherited.Heartbeat {
+			r.Inherited = stored.Inherited
+		}
 		for _, in := range slices.Backward(stored.Rivals) {
 			r.addRival(in)
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// syncInterval is how often a broker tells the others that it hears the owner. It is well below restoreSilence.
+	// syncInterval is how often a broker tells the others that it hears the owner.
 	syncInterval          = 15 * time.Second
 	candidateSyncInterval = 2 * time.Second
 	syncTimeout           = 5 * time.Second

@@ -57,6 +57,18 @@ func TestLinksAreRetriedAndCountOnlyWhenSent(t *testing.T) {
 	s.wantMail("new: Link", "new: Link")
 }
 
+func TestARestoredDatabaseHoldsItsLinks(t *testing.T) {
+	s := newMailServer(t)
+	s.signUp("new@example.com")
+	s.query("SELECT (queengate.begin_epoch('copy', 'switch', NULL)).kind")
+	if s.gateway(s.smtp.Addr).SendNow(t.Context(), s.invite("two@example.com")) {
+		t.Error("an invitation was mailed")
+	}
+	s.wantMail()
+	s.query("SELECT queengate.release_notifications()::text")
+	s.wantMail("new: Link")
+}
+
 func TestDeadLinksAreNotSent(t *testing.T) {
 	s := newMailServer(t)
 	s.refuse(550, "5.1.1 no such user")

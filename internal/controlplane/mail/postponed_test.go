@@ -49,6 +49,8 @@ func TestAPostponedDeletionIsAnnouncedOnce(t *testing.T) {
 			s.wantMail()
 			begin("restore", "10 s")
 			begin("restore", "10 s") // by a second gateway
+			s.wantMail()
+			s.query("SELECT queengate.release_notifications()::text")
 			wantPostponed("48")
 			begin("recovery", "1 hour") // a disk snapshot
 			wantPostponed("72")

@@ -42,7 +42,7 @@ type Options struct {
 	Snapshot func() *plans.Snapshot
 	Key      ed25519.PrivateKey
 	Brokers  map[string][]string // addresses by cell, instead of those in the control database
-	File     string              // keeps the lineage for a start without the control database; optional
+	File     string              // keeps the lineage for the next start; optional
 
 	HeartbeatFile string // keeps the last heartbeat while the gateway is stopped; optional
 
@@ -88,9 +88,7 @@ func (a *Announcer) Obstacle() error {
 
 // Run announces until ctx ends. It fails if the cells refuse a gateway that has already started.
 func (a *Announcer) Run(ctx context.Context) error {
-	if saved, err := os.ReadFile(a.opts.File); err == nil && lineage.Parse(string(saved)) != nil {
-		a.opts.Tracker.claim.CompareAndSwap(nil, new(string(saved)))
-	}
+	a.loadLineage()
 	a.loadHeartbeat()
 	var heartbeats sync.WaitGroup
 	defer heartbeats.Wait()
@@ -108,6 +106,7 @@ func (a *Announcer) Run(ctx context.Context) error {
 	}
 	a.obstacle.Store(nil)
 	close(a.ready)
+	heartbeats.Go(func() { a.warnOfHold(ctx) })
 
 	refusals := 0
 	for range wait.Every(ctx, announceInterval) {
@@ -120,6 +119,19 @@ func (a *Announcer) Run(ctx context.Context) error {
 	heartbeats.Wait()
 	a.saveHeartbeat(ctx)
 	return nil
+}
+
+// loadLineage reads the lineage that the gateway had before its start.
+func (a *Announcer) loadLineage() {
+	saved, err := os.ReadFile(a.opts.File)
+	if err != nil || lineage.Parse(string(saved)) == nil {
+		return
+	}
+	t := a.opts.Tracker
+	t.claim.CompareAndSwap(nil, new(string(saved)))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.beforeStart = lineage.IDOf(string(saved))
 }
 
 // awaitCells returns when the gateway may start or ctx ends, and reports whether a cell has said lineage.Moved. An unreachable cell
@@ -147,7 +159,7 @@ func (a *Announcer) awaitCells(ctx context.Context) (moved bool) {
 	return false
 }
 
-var errWaiting = errors.New("the control database was restarted, moved or restored; waiting up to a minute to be sure that no gateway writes to the previous one")
+var errWaiting = errors.New("the control database was restarted or moved; waiting to be sure that no gateway writes to the previous one")
 
 func (a *Announcer) writeHeartbeats(ctx context.Context) {
 	saved := ""

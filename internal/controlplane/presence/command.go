@@ -13,16 +13,14 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
-const (
-	// silenceTimeout exceeds the time for which a cell waits for silent gateways.
-	silenceTimeout = time.Minute
-	// stallTimeout exceeds the time for which it waits for a heartbeat to stand still.
-	stallTimeout = 15 * time.Second
-)
+// verdictTimeout exceeds the time for which a cell waits for silent gateways, or for a heartbeat to stand still.
+const verdictTimeout = 15 * time.Second
 
-var (
-	errRefused = errors.New(lineage.Refusal)
-	errInUse   = errors.New("cannot take the cell over: make the control database that it serves read-only, or stop that database's gateways")
+var errRefused = errors.New(lineage.Refusal)
+
+// ErrInUse means that a cell has refused a take-over.
+var ErrInUse = errors.New(
+	"cannot take the cell over: make the control database that it serves read-only, or stop that database's gateways",
 )
 
 // Introduce makes a command's calls to a cell carry the lineage of its control database, and the id of the cell's database. It
@@ -42,9 +40,9 @@ func Introduce(ctx context.Context, control *pgxpool.Pool, cell *cellclient.Cell
 		return err
 	}
 	cell.Lineage = found.String
-	reason, giveUp, failure := lineage.Running, time.Now().Add(silenceTimeout), errRefused
+	reason, giveUp, failure := lineage.Running, time.Now().Add(verdictTimeout), errRefused
 	if takeOver {
-		reason, giveUp, failure = lineage.TakeOver, time.Now().Add(stallTimeout), errInUse
+		reason, failure = lineage.TakeOver, ErrInUse
 	}
 	for now := range wait.NowAndEvery(ctx, announceInterval) {
 		switch got := announce(ctx, reason, cell); {

@@ -22,9 +22,9 @@ const (
 	// finalHeartbeatTimeout bounds the delay of a shutdown during an outage.
 	finalHeartbeatTimeout = time.Second
 
-	// settleSQL is one transaction. Like the start of an epoch, it does not wait for a standby.
-	settleSQL = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '2s';
-SELECT queengate.settle_epoch(to_timestamp(nullif(%d, 0) / 1000.0), %t)`
+	// updateEpochSQL is one transaction. Like the start of an epoch, it does not wait for a standby.
+	updateEpochSQL = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '2s';
+SELECT queengate.%s`
 )
 
 // ownHeartbeat is a heartbeat that this gateway has committed. The next incarnation has it unless writes were lost.
@@ -53,12 +53,21 @@ func (t *Tracker) checkForLoss(ctx context.Context, conn *pgconn.PgConn, found l
 	return nil
 }
 
-// settleEpoch reports a lost heartbeat, or with 0 that none is lost. It fails only if a retry may help, because a gateway must be
-// able to use a database that is full, read-only or not yet migrated.
+// settleEpoch reports a lost heartbeat, or with 0 that none is lost.
 func settleEpoch(ctx context.Context, conn *pgconn.PgConn, lost int64, keptRunning bool) error {
-	_, err := conn.Exec(ctx, fmt.Sprintf(settleSQL, lost, keptRunning)).ReadAll()
-	if err != nil && (pg.State(err) == "" || pg.LockTimeout(err) || pg.Retryable(err)) {
+	call := fmt.Sprintf("settle_epoch(to_timestamp(nullif(%d, 0) / 1000.0), %t)", lost, keptRunning)
+	if err := updateEpoch(ctx, conn, call); err != nil {
 		return fmt.Errorf("record whether the control database has lost writes: %w", err)
+	}
+	return nil
+}
+
+// updateEpoch calls a routine. It fails only if a retry may help, because a gateway must be able to use a database that is full,
+// read-only or not yet migrated.
+func updateEpoch(ctx context.Context, conn *pgconn.PgConn, call string) error {
+	_, err := conn.Exec(ctx, fmt.Sprintf(updateEpochSQL, call)).ReadAll()
+	if err != nil && (pg.State(err) == "" || pg.LockTimeout(err) || pg.Retryable(err)) {
+		return err
 	}
 	return nil
 }

@@ -37,6 +37,7 @@ type Tracker struct {
 	current lineage.Lineage // nil until the database has been reached
 	// The gateway's last heartbeat, and its last one in an incarnation before that.
 	written, earlier ownHeartbeat
+	beforeStart      string // the incarnation that the gateway used last before its start, if its data folder says so
 }
 
 // Claim returns the lineage for tokens, or "" if none is known. It changes only with the incarnation, so tokens can be cached.
@@ -64,6 +65,9 @@ func (t *Tracker) Admit(ctx context.Context, conn *pgconn.PgConn) error {
 		return err
 	}
 	if err := t.checkForLoss(ctx, conn, found); err != nil {
+		return err
+	}
+	if err := t.follow(ctx, conn, found); err != nil {
 		return err
 	}
 	t.mu.Lock()

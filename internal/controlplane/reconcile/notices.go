@@ -6,16 +6,26 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/controlplane/presence"
 )
 
 // Notice is something that an operator should check after a restore, although the databases agree about it.
 type Notice struct{ Text, Advice string }
 
-// Notices lists the recent failovers and restores, the pending deletions, and the clusters in the rescue cells that Compare has found.
+// Notices lists the recent failovers and restores, a hold on webhooks and email, the pending deletions, and the clusters in the rescue
+// cells that Compare has found.
 func (r *Reconciler) Notices(ctx context.Context) ([]Notice, error) {
 	all, err := r.epochNotices(ctx)
 	if err != nil {
 		return nil, err
+	}
+	held, err := presence.NotificationsHeld(ctx, r.Control)
+	if err != nil {
+		return all, fmt.Errorf("look for a hold on webhooks and email: %w", err)
+	}
+	if held {
+		all = append(all, Notice{"held notifications: the control database sends no webhooks or email", presence.HoldAdvice})
 	}
 	var kind, slug, cell string
 	var begun bool

@@ -29,7 +29,7 @@ type Reconciler struct {
 	Key     ed25519.PrivateKey
 	Brokers map[string][]string // addresses by cell, instead of those in the control database
 
-	// TakeOver makes each cell switch to this control database before it is compared.
+	// TakeOver makes each cell switch to this control database before it is compared, and ends a hold on webhooks and email.
 	TakeOver bool
 
 	opened   []*cellclient.Cell
@@ -99,6 +99,13 @@ func (r *Reconciler) Compare(ctx context.Context) (found []Difference, unread er
 		cells, ids = append(cells, c), slices.AppendSeq(ids, maps.Keys(c.tenants))
 	}
 	r.compared = cells
+	// Only the cells can tell that production still runs. One that is down must not hold back the email of all the others.
+	noneAnswered := len(cells) == 0 && unread != nil
+	if r.TakeOver && !noneAnswered && !errors.Is(unread, presence.ErrInUse) {
+		if _, err := r.Control.Exec(ctx, `SELECT queengate.release_notifications()`); err != nil {
+			return nil, fmt.Errorf("release webhooks and email: %w", err)
+		}
+	}
 	rows, _ = r.Control.Query(ctx, ownersSQL, ids, began)
 	owners, err := pgx.CollectRows(rows, pgx.RowToStructByPos[owner])
 	if err != nil {

@@ -144,6 +144,19 @@ func (w *world) attempt() {
 	w.must(w.service.deliver(w.t.Context(), d))
 }
 
+func TestARestoredDatabaseHoldsItsDeliveries(t *testing.T) {
+	w := newWorld(t)
+	h := w.hook(w.acme, 204)
+	h.queue(1)
+	w.query("SELECT (queengate.begin_epoch('copy', 'switch', NULL)).kind")
+	if w.claim() != nil {
+		t.Fatal("a delivery was claimed")
+	}
+	w.query("SELECT queengate.release_notifications()::text")
+	w.attempt()
+	h.want("status", "delivered")
+}
+
 func TestThreeGatewaysSendEachEventOnceBesideAHangingReceiver(t *testing.T) {
 	w := newWorld(t)
 	w.hook(w.rival, 0).queue(10 * maxSenders)

@@ -120,6 +120,9 @@ AS $$
 DECLARE
     v_webhook uuid;
 BEGIN
+    IF queengate.notifications_held() THEN
+        RETURN;
+    END IF;
     WITH running AS MATERIALIZED (
         SELECT c.tenant_id, count(*) AS attempts FROM queengate.webhooks w JOIN queengate.clusters c ON c.id = w.cluster_id
         WHERE w.leased_until > now() AND w.id IN (SELECT d.webhook_id FROM queengate.webhook_deliveries d WHERE d.next_attempt_at <= now())

@@ -14,11 +14,12 @@ BEGIN
     IF e.incarnation = p_incarnation THEN
         RETURN e;
     END IF;
-    INSERT INTO queengate.epochs (id, incarnation, kind, last_write_at)
-    SELECT coalesce(e.id, 0) + 1, p_incarnation, p_kind, coalesce(p_replayed, greatest(
+    INSERT INTO queengate.epochs (id, incarnation, kind, holds_notifications, last_write_at)
+    SELECT coalesce(e.id, 0) + 1, p_incarnation, p_kind, p_kind IN ('restore', 'switch'), coalesce(p_replayed, greatest(
         (SELECT max(at) FROM queengate.operations), (SELECT to_timestamp(max(heartbeat) / 1000.0) FROM queengate.incarnation_heartbeats)))
     RETURNING * INTO e;
-    DELETE FROM queengate.epochs WHERE id <= e.id - 1000;
+    DELETE FROM queengate.epochs WHERE id <= e.id - 1000
+        AND id IS DISTINCT FROM (SELECT min(id) FROM queengate.epochs WHERE holds_notifications);
     IF p_kind NOT IN ('first', 'restart') THEN
         PERFORM queengate.audit(NULL, NULL, 'database_replaced', 'control database', jsonb_build_object('kind', p_kind, 'last_write_at', e.last_write_at));
     END IF;
@@ -46,8 +47,9 @@ DECLARE
 BEGIN
     LOCK queengate.epochs IN SHARE ROW EXCLUSIVE MODE;
     SELECT * INTO e FROM queengate.epochs ORDER BY id DESC LIMIT 1;
-    IF p_lost IS NULL AND e.postponement = 'pending' AND (p_kept_running OR e.kind = 'switch') THEN
-        UPDATE queengate.epochs SET postponement = NULL WHERE id = e.id;
+    IF p_lost IS NULL AND (p_kept_running OR e.kind = 'switch') THEN
+        UPDATE queengate.epochs SET postponement = nullif(postponement, 'pending'), holds_notifications = false
+        WHERE id = e.id AND (postponement = 'pending' OR holds_notifications);
     ELSIF p_lost < e.began_at AND e.lost_until IS NULL AND e.kind NOT IN ('first', 'restore') THEN
         UPDATE queengate.epochs SET lost_until = p_lost, postponement = coalesce(postponement, 'pending') WHERE id = e.id;
         PERFORM queengate.audit(NULL, NULL, 'database_replaced', 'control database',
@@ -55,6 +57,34 @@ BEGIN
         PERFORM queengate.postpone_after_epochs();
     END IF;
 END
+$$;
+
+-- follow_epoch ends the current epoch's hold for a gateway that used an earlier one. A gateway that has restarted since can do so only
+-- if the same database has merely changed its timeline, as when all members of a Patroni cluster restart. The hold of an earlier
+-- epoch stays, because a copy's own gateways follow its failovers too.
+CREATE OR REPLACE FUNCTION queengate.follow_epoch(p_kept_running boolean) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.epochs e SET holds_notifications = false
+    WHERE id = (SELECT max(id) FROM queengate.epochs) AND holds_notifications AND (p_kept_running OR kind = 'switch' AND lost_until IS NULL
+        AND split_part(incarnation, ' ', 1) = (SELECT split_part(incarnation, ' ', 1) FROM queengate.epochs WHERE id = e.id - 1))
+$$;
+
+-- notifications_held reports whether webhooks and email must wait, because this database may be a copy of production.
+CREATE OR REPLACE FUNCTION queengate.notifications_held() RETURNS boolean
+LANGUAGE sql STABLE
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.epochs WHERE holds_notifications)
+$$;
+
+-- release_notifications records the operator's word that this database is production.
+CREATE OR REPLACE FUNCTION queengate.release_notifications() RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.epochs SET holds_notifications = false WHERE holds_notifications
 $$;
 
 -- postpone_after_epochs postpones the scheduled deletions if an epoch may have lost an undo, and no gateway has ruled that out.
