@@ -1,6 +1,9 @@
 package migrations_test
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestACellsSumsFollowEveryChangeOfItsClusters(t *testing.T) {
 	t.Parallel()
@@ -40,5 +43,26 @@ func TestPlacementPrefersCellsWithDiskRoom(t *testing.T) {
 		if got := scan[string](w, "SELECT queengate.least_loaded_cell('free')"); got != step.want {
 			t.Errorf("after %s: got cell %s, want %s", step.call, got, step.want)
 		}
+	}
+}
+
+func TestQueuedMovesShareTheFreeDiskOfTheirTarget(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(`SELECT queengate.create_cell('small', 'http://127.0.0.1:1'), queengate.check_disk('small', 1000000),
+		queengate.set_cell_disk('small', 1000), queengate.record_cell_size('small', 400)`)
+	move := func(cluster, bytes int, force bool) error {
+		const query = `SELECT queengate.queue_move((SELECT id FROM queengate.clusters ORDER BY id OFFSET $1 LIMIT 1), 'small', $3, 1, 1, $2)`
+		_, err := w.pool.Exec(t.Context(), query, cluster, bytes, force)
+		return err
+	}
+	if err := move(0, 500, false); err != nil {
+		t.Fatal(err)
+	}
+	if err := move(1, 101, false); err == nil || !strings.Contains(err.Error(), "has 100 bytes left") {
+		t.Errorf("a move that does not fit beside the first: %v", err)
+	}
+	if err := move(1, 101, true); err != nil {
+		t.Errorf("a forced move: %v", err)
 	}
 }

@@ -11,7 +11,7 @@ type MoveRequest struct {
 	Cell           string `json:"cell" format:"slug"`
 	MaxBytesPerSec int64  `json:"max_bytes_per_sec,omitzero" minimum:"1024" maximum:"1099511627776" doc:"Limits the copy, except during the pause. Default: 64 MiB."`
 	MaxPauseMS     int64  `json:"max_pause_ms,omitzero" minimum:"100" maximum:"120000" doc:"The move is refused if its pause is estimated to be longer, and fails rather than pause for longer. Default: 10000."`
-	Force          bool   `json:"force,omitzero" doc:"Ignore the cell's class and capacity."`
+	Force          bool   `json:"force,omitzero" doc:"Ignore the cell's class, capacity and disk size."`
 }
 
 // MovePlan describes a move that would be accepted.

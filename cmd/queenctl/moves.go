@@ -55,7 +55,7 @@ func (m *moveFlags) register(cmd *cobra.Command) {
 		d, err := parseDuration(text)
 		return int64(d / time.Millisecond), err
 	}), "max-pause", "longest `duration` for which a cluster may pause (default 10s)")
-	f.BoolVar(&m.Force, "force", false, "ignore the class and capacity of the target")
+	f.BoolVar(&m.Force, "force", false, "ignore the class, capacity and disk size of the target")
 	f.BoolVar(&m.dryRun, "dry-run", false, "only check and show the plan")
 	f.BoolVar(&m.wait, "wait", false, "show progress until the end")
 }

@@ -27,7 +27,7 @@ func runImport(ctx context.Context, in *invocation) error {
 		flags.register(fs, "input")
 		fs.StringVar(&as.Tenant, "tenant", "", "`slug` of the tenant, which is created if it is missing; by default that in the file, which must not exist")
 		fs.StringVar(&as.Cluster, "cluster", "", "`slug` of the new cluster; by default that in the file")
-		fs.StringVar(&as.Plan, "plan", "", "`code` of the new cluster's plan; by default that in the file")
+		fs.StringVar(&as.Plan, "plan", "", "`code` of the new cluster's plan; required unless --check is given")
 		fs.StringVar(&as.Cell, "cell", "", "`slug` of the cell; by default the least loaded one")
 		fs.BoolVar(&as.HighIDs, "allow-high-ids", false, "accept queue and partition ids above 2^30, which use up ids that the cell shares")
 		fs.BoolVar(&asCopy, "as-copy", false, "give the cluster a new identity, so that it can exist beside its original; needs --tenant and --cluster")
@@ -38,6 +38,9 @@ func runImport(ctx context.Context, in *invocation) error {
 	}
 	if flags.file == "" {
 		return usageError{errors.New("--file is required")}
+	}
+	if as.Plan == "" && !checkOnly { // whoever wrote the file must not choose the cluster's limits and price
+		return usageError{errors.New("--plan is required; --check shows the plan that the file names")}
 	}
 	checks := []func(*movewire.Chunk) error{exportcheck.Segments}
 	if asCopy {
@@ -72,7 +75,7 @@ func runImport(ctx context.Context, in *invocation) error {
 	ctx, stop := cancelOnHangup(ctx)
 	defer stop()
 	as.NewTenant, as.BytesPerSec = as.Tenant == "", flags.rate
-	as.Tenant, as.Cluster, as.Plan = cmp.Or(as.Tenant, found.Tenant), cmp.Or(as.Cluster, found.Cluster), cmp.Or(as.Plan, found.Plan)
+	as.Tenant, as.Cluster = cmp.Or(as.Tenant, found.Tenant), cmp.Or(as.Cluster, found.Cluster)
 	cell, err := m.Import(ctx, file, found, as)
 	if err != nil {
 		return fmt.Errorf("cannot import %s: %w", flags.file, err)

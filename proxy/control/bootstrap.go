@@ -10,9 +10,7 @@ import (
 
 func prepareBootstrap(c *call) (err error) {
 	in := c.input.(wire.Bootstrap)
-	if in.Cell == "" {
-		checkCells(c)
-	}
+	checkCells(c, in.Cell)
 	switch {
 	case in.AdminEmail == "" && in.Password != "":
 		return badField("admin_email", "required with password")

@@ -72,6 +72,12 @@ func planMove(c *call, in wire.MoveRequest) (plan wire.MovePlan, err error) {
 	if err != nil {
 		return plan, wire.Errorf(wire.Conflict, "%v", err)
 	}
+	if !in.Force {
+		c.api.measureCells(c.ctx, []string{in.Cell})
+		if err := c.exec("cell", "SELECT queengate.check_disk($1, $2)", in.Cell, estimate.Bytes); err != nil {
+			return plan, err
+		}
+	}
 	return wire.MovePlan{
 		Cluster: cluster.Slug, From: cluster.Cell, To: in.Cell, Bytes: estimate.Bytes, PauseMS: estimate.Pause.Milliseconds(), MsgsPerSec: rate,
 	}, nil

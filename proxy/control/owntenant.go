@@ -29,7 +29,7 @@ func ownTenantRoutes() []route {
 		{method: "GET", console: "/clusters", role: roleOwner, summary: "List the tenant's clusters", query: paged(), handler: noBody(listOwnClusters)},
 		{
 			method: "POST", console: "/clusters", role: roleOwner, status: http.StatusCreated, summary: "Create a cluster on a self-service plan",
-			prepare: func(c *call) error { checkCells(c); return nil }, handler: withBody(createOwnCluster),
+			prepare: func(c *call) error { checkCells(c, ""); return nil }, handler: withBody(createOwnCluster),
 		},
 		{
 			method: "POST", console: clusterDeletion, role: roleOwner, freshLogin: true, status: http.StatusAccepted,

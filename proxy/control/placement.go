@@ -3,35 +3,41 @@ package control
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
 
-// checkCells asks all active cells at once whether they are ready, and how full their disks are. It must run
+// checkCells asks the named cell, or else all active ones, whether they can take a cluster, and how full their disks are. It must run
 // before the write lock is taken.
-func checkCells(c *call) {
+func checkCells(c *call, named string) {
 	c.catchUp() // another gateway may just have added a cell
-	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
-	defer cancel()
-	cells := c.api.opts.Cache.Snapshot().Cells()
-	errs := make([]error, len(cells))
-	var asking sync.WaitGroup
-	for i, cell := range cells {
-		if cell.Status == "active" {
-			asking.Go(func() { errs[i] = c.api.opts.Gateway.Cells().CheckReady(ctx, cell.Slug) })
+	var candidates []*plans.Cell
+	for _, cell := range c.api.opts.Cache.Snapshot().Cells() {
+		if cell.Status == "active" && (named == "" || cell.Slug == named) {
+			candidates = append(candidates, cell)
 		}
 	}
-	asking.Wait()
-	for i, cell := range cells {
-		if errs[i] != nil {
-			c.cellProblems = append(c.cellProblems, errs[i].Error())
-		} else if cell.Status == "active" {
+	described := describeCells(c, func(other *plans.Cell) bool {
+		return slices.ContainsFunc(candidates, func(cell *plans.Cell) bool { return mayShareDatabase(cell, other) })
+	})
+	c.unsuitableCells = map[string]string{}
+	for _, cell := range described {
+		if !slices.ContainsFunc(candidates, func(candidate *plans.Cell) bool { return candidate.Slug == cell.Slug }) {
+			continue
+		}
+		if cell.err != nil {
+			c.cellProblems = append(c.cellProblems, cell.err.Error())
+		} else if cause := whyUnsuitable(c, cell, described); cause != "" {
+			c.cellProblems = append(c.cellProblems, cause)
+			c.unsuitableCells[cell.Slug] = cause
+		} else {
 			c.readyCells = append(c.readyCells, cell.Slug)
 		}
 	}
@@ -66,20 +72,21 @@ func (a *API) measureCells(ctx context.Context, cells []string) {
 // ReadyCells returns the active cells whose brokers can serve a new cluster. It waits for the brokers, up to a few seconds.
 func (a *API) ReadyCells(ctx context.Context) []string {
 	c := &call{ctx: ctx, api: a}
-	checkCells(c)
+	checkCells(c, "")
 	return c.readyCells
 }
 
 func prepareCluster(c *call) error {
-	if c.input.(wire.ClusterCreate).Cell == "" {
-		checkCells(c)
-	}
+	checkCells(c, c.input.(wire.ClusterCreate).Cell)
 	return nil
 }
 
 // placeCluster returns the cell for a new cluster: the named one, or else the least loaded of those that checkCells found
-// ready.
+// ready. A named cell need not be ready, but must not be known as unsuitable.
 func placeCluster(c *call, plan, cell string) (string, error) {
+	if cause := c.unsuitableCells[cell]; cause != "" {
+		return "", fieldError(wire.Conflict, "cell", cause)
+	}
 	if err := c.exec("plan", "SELECT queengate.check_assignable($1)", plan); err != nil || cell != "" {
 		return cell, err
 	}

@@ -95,7 +95,7 @@ var mayImport = map[string][]string{
 		"internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire",
 	},
 	"proxy/cells": {
-		"proxy/internal/upstream", "plans", "quota", "wire", "internal/httpkit", "internal/kafkawire", "internal/usagewire",
+		"proxy/internal/upstream", "plans", "quota", "wire", "internal/httpkit", "internal/kafkawire", "internal/usagewire", "internal/movewire",
 	},
 	"proxy/internal/usage": {
 		"proxy/cells", "proxy/internal/capacity", "plans", "quota", "quota/meter", "wire", "internal/controlplane/audit",
@@ -103,7 +103,7 @@ var mayImport = map[string][]string{
 	},
 	"proxy/control": {
 		"internal/bearer", "internal/guessable", "proxy", "proxy/auth", "proxy/cells", "proxy/login", "plans", "quota", "quota/meter", "wire",
-		"internal/controlplane/audit", "internal/controlplane/billing/...", "internal/controlplane/demand",
+		"internal/controlplane/audit", "internal/controlplane/billing/...", "internal/controlplane/demand", "internal/movewire",
 		"internal/controlplane/payment", "internal/controlplane/refusals", "internal/controlplane/eventtext",
 		"internal/controlplane/monitor", "internal/controlplane/webhook", "internal/dnsname", "internal/findings",
 		"internal/keyrules", "internal/controlplane/move", "internal/parse", "internal/pg", "internal/fair",

@@ -67,10 +67,11 @@ func TestExportAndImportAsCommands(t *testing.T) {
 	c.operator.awaitStatus(404, "GET /clusters/"+c.slug)
 
 	// The cell accepts less than a chunk of the file, and the plan less than its data.
+	c.operator.want(200, "PATCH /cells/second", m{"status": "dead"}) // so that another cell may use its database
 	url, _ := s.startBroker(t, "small", s.dsn["second"], movePayloadKey, "QUEENGATE_BROKER_MAX_BODY_BYTES=12000")
 	c.operator.want(201, "POST /cells", m{"slug": "small", "base_url": url, "class": "dedicated"})
 	s.exec(t, "UPDATE queengate.plans SET max_queues = 1, max_retained_bytes = 10000 WHERE code = 'dedicated-s'")
-	load := command("import", "--file", "-", "--tenant", "demo", "--cell", "small")
+	load := command("import", "--plan", "dedicated-s", "--file", "-", "--tenant", "demo", "--cell", "small")
 	load.Stdin = &file
 	out, _ := load.CombinedOutput()
 	reply{status: load.ProcessState.ExitCode(), body: out}.shows(t, 0, "imported cluster "+c.slug, "warning: another tenant had the slug",

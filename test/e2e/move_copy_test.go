@@ -25,7 +25,7 @@ func testImportAsCopy(t *testing.T, s *twoCells) {
 	rows, retained := c.rows("local"), c.retained("local")
 
 	load := func(args ...string) reply {
-		return s.command(append([]string{"import", "--as-copy", "--file", file, "--cell", "local"}, args...)...)
+		return s.command(append([]string{"import", "--plan", "dedicated-s", "--as-copy", "--file", file, "--cell", "local"}, args...)...)
 	}
 	load().shows(t, 2, "--as-copy needs --tenant")
 	load("--tenant", "demo", "--cluster", name).shows(t, 1, "only that tenant can have a copy")

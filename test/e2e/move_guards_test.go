@@ -118,7 +118,8 @@ func testReconcileSharedDatabase(t *testing.T, s *twoCells) {
 	c := s.newMovable(t)
 	c.push(t, items("q", "p", "old", 1))
 	s.exec(t, "UPDATE queengate.cells SET status = 'dead' WHERE slug <> 'local'") // their brokers ended with the other subtests
-	s.addCell(t, "twin", s.dsn["local"], movePayloadKey)
+	twin, _ := s.startBroker(t, "twin", s.dsn["local"], movePayloadKey)
+	s.exec(t, "SELECT queengate.create_cell('twin', '"+twin+"')") // the admin API refuses it while its broker runs
 	s.command("reconcile", "--repair").shows(t, 3, c.tenant+" in cell twin: cluster "+c.slug+" belongs to cell local, which uses the same database")
 	s.command("reconcile", "--wipe", c.tenant).shows(t, 1, "nothing was changed")
 	if got := c.messages(); got != "old " {

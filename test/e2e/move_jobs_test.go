@@ -182,7 +182,7 @@ func testExportKeepsJobs(t *testing.T, s *twoCells) {
 	c.operator.want(202, "DELETE /clusters/"+c.slug, nil)
 	c.operator.awaitStatus(404, "GET /clusters/"+c.slug)
 
-	s.command("import", "--file", file, "--cell", "second", "--tenant", c.slug).shows(t, 0, "imported")
+	s.command("import", "--plan", "dedicated-s", "--file", file, "--cell", "second", "--tenant", c.slug).shows(t, 0, "imported")
 	c = s.open(t, c.slug)
 	c.wantCallsHeld()
 	if got := c.jobTimes("second"); got.expiry != before.expiry || got.retry != before.retry {

@@ -99,7 +99,7 @@ func moveAndBackUp(t *testing.T) *movedAndBackedUp {
 	}
 	op.awaitStatus(404, "GET /clusters/reimported")
 	for slug, cell := range map[string]string{"imported": "b", "reimported": "a"} {
-		s.command("import", "--file", filepath.Join(s.dumps, slug), "--tenant", slug, "--cell", cell).shows(t, 0)
+		s.command("import", "--plan", "dedicated-s", "--file", filepath.Join(s.dumps, slug), "--tenant", slug, "--cell", cell).shows(t, 0)
 		clusters[slug] = s.open(t, slug)
 	}
 	for _, c := range clusters {

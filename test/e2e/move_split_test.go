@@ -81,7 +81,7 @@ func testMoveAndImportKeepSplitPushes(t *testing.T, s *twoCells) {
 	s.command("export", "--cluster", c.slug, "--file", file, "--max-pause", "2m").shows(t, 0, "exported")
 	c.operator.want(202, "DELETE /clusters/"+c.slug, nil)
 	c.operator.awaitStatus(404, "GET /clusters/"+c.slug)
-	s.command("import", "--file", file, "--cell", "local", "--tenant", c.slug).shows(t, 0, "imported")
+	s.command("import", "--plan", "dedicated-s", "--file", file, "--cell", "local", "--tenant", c.slug).shows(t, 0, "imported")
 	c = s.open(t, c.slug)
 	arrived("local")
 	c.consumeLarge(consumed, pushes*largePushItems)

@@ -279,7 +279,8 @@ func testMoveRefusals(t *testing.T, s *twoCells) {
 	c.api.want(200, "POST /api/v1/configure", m{"queue": "orders", "options": m{"encryptionEnabled": true}})
 	c.push(t, items("orders", "p", "o", 1))
 	s.addCell(t, "keyless", pgtest.DSN(t, migrations.Broker))
-	s.addCell(t, "twin", s.dsn["local"], movePayloadKey)
+	twin, _ := s.startBroker(t, "twin", s.dsn["local"], movePayloadKey)
+	s.exec(t, "SELECT queengate.create_cell('twin', '"+twin+"', 'dedicated')") // the admin API refuses it while its broker runs
 	for _, cell := range []m{
 		{"slug": "down", "class": "dedicated"},
 		{"slug": "common"},
@@ -394,7 +395,8 @@ func testExportAndImport(t *testing.T, s *twoCells) {
 	if path := os.Getenv("QUEENGATE_TEST_SAVE_EXPORT"); path != "" { // for the fixture of a new format version
 		noError(t, os.WriteFile(path, whole, 0o644))
 	}
-	s.command("import", "--file", file, "--cluster", "copy", "--tenant", "copy").shows(t, 1, "which still exists here", "--as-copy")
+	s.command("import", "--plan", "dedicated-s", "--file", file, "--cluster", "copy", "--tenant", "copy").
+		shows(t, 1, "which still exists here", "--as-copy")
 	putVersion := func() float64 {
 		return decode[m](t, c.api.want(200, "PUT /api/v1/kv/carts/bob", m{"value": 1, "forever": true}).body)["version"].(float64)
 	}
@@ -406,14 +408,14 @@ func testExportAndImport(t *testing.T, s *twoCells) {
 		"truncated": whole[:len(whole)/2], "checksum": bytes.Replace(whole, []byte(c.slug), []byte(uniqueSlug()), 1),
 	} {
 		noError(t, os.WriteFile(damaged, content, 0o600))
-		s.command("import", "--file", damaged, "--cell", "local").shows(t, 1, cause)
+		s.command("import", "--plan", "dedicated-s", "--file", damaged, "--cell", "local").shows(t, 1, cause)
 	}
-	s.command("import", "--file", file, "--cell", "local").shows(t, 1, "which exists; pass --tenant")
+	s.command("import", "--plan", "dedicated-s", "--file", file, "--cell", "local").shows(t, 1, "which exists; pass --tenant")
 	s.command("import", "--file", file, "--cell", "local", "--tenant", c.slug, "--plan", "none").shows(t, 1, "unknown plan none")
 	c.operator.want(404, "GET /clusters/"+c.slug, nil)
 	c.wantNothingIn("local")
 
-	s.command("import", "--file", file, "--cell", "local", "--tenant", c.slug).shows(t, 0, "imported cluster "+c.slug)
+	s.command("import", "--plan", "dedicated-s", "--file", file, "--cell", "local", "--tenant", c.slug).shows(t, 0, "imported cluster "+c.slug)
 	c = s.open(t, c.slug)
 	c.wantRows("local", rows, retained)
 	c.api.get("/api/v1/messages/" + leased.PartitionID + "/s-2").has(`{"payload":{"n":2}}`)
@@ -426,7 +428,8 @@ func testExportAndImport(t *testing.T, s *twoCells) {
 
 // The fixture was written by testExportAndImport in the first release with exports. It must never be changed or removed.
 func testImportFixture(t *testing.T, s *twoCells) {
-	s.command("import", "--file", "testdata/export-v1.qgx", "--tenant", "fixture", "--cluster", "fixture", "--cell", "second").shows(t, 0, "imported")
+	s.command("import", "--plan", "dedicated-s", "--file", "testdata/export-v1.qgx", "--tenant", "fixture", "--cluster", "fixture", "--cell", "second").
+		shows(t, 0, "imported")
 	c := s.open(t, "fixture")
 	var got []string
 	for _, msg := range c.pop(t, "secret/partition/p", "consumerGroup=fresh&subscriptionMode=all&batch=3&wait=true&autoAck=true").Messages {

@@ -195,7 +195,7 @@ func (s releasedCells) exportToToday(rel release, c *movable) *movable {
 	}
 
 	today := startTwoCells(t)
-	today.command("import", "--file", file, "--cell", "second").shows(t, 0, "imported cluster "+c.slug)
+	today.command("import", "--plan", "dedicated-s", "--file", file, "--cell", "second").shows(t, 0, "imported cluster "+c.slug)
 	return today.open(t, c.slug)
 }
 

@@ -1,9 +1,11 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -213,4 +215,28 @@ func (m *Mover) Check(ctx context.Context, tenant uuid.UUID, from, to string, ma
 	defer target.Close()
 	e, _, err := checkMove(ctx, source, target, maxPause)
 	return e, err
+}
+
+// Databases returns the movewire.Broker.Database of each broker that responds. The cell need not be registered, and addresses has
+// the form of its base URL.
+func (m *Mover) Databases(ctx context.Context, slug, addresses string) (databases []string) {
+	addresses = cmp.Or(strings.Join(m.Brokers[slug], ","), addresses)
+	brokers, err := cellclient.Open(ctx, slug, m.Key, strings.Split(addresses, ","))
+	if err != nil {
+		return nil
+	}
+	defer brokers.Close()
+	c := &cell{Cell: brokers}
+	var mu sync.Mutex
+	_ = c.all(ctx, func(b *cellclient.Broker) error { // a broker that fails is left out
+		out, err := c.send(ctx, b, movewire.Message{Step: movewire.Describe})
+		if err != nil || out.Broker == nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		databases = append(databases, out.Broker.Database)
+		return nil
+	})
+	return databases
 }

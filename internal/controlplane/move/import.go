@@ -45,6 +45,9 @@ func (m *Mover) Import(ctx context.Context, from io.Reader, f *File, as Import) 
 			return "", plainError(err)
 		}
 	}
+	if _, err := pg.Wrap(m.Pool).Exec(ctx, `SELECT queengate.check_disk($1, $2)`, as.Cell, f.Bytes); err != nil {
+		return "", plainError(err)
+	}
 	tenant, original := f.BrokerTenant, (*uuid.UUID)(nil)
 	if as.Clone != nil {
 		tenant, original = as.Clone.BrokerTenant, &f.BrokerTenant
