@@ -73,7 +73,7 @@ type Member struct {
 // MemberRemoval is the result of removing a member from a cluster.
 type MemberRemoval struct {
 	OK   bool     `json:"ok"`
-	Keys []APIKey `json:"keys,omitzero" doc:"The keys that the member created, also through other keys, and that were active or pending. Absent for an operator key without the scope clusters."`
+	Keys []APIKey `json:"keys,omitzero" doc:"The member's newest 1,000 active or pending keys. An operator key needs the scope clusters."`
 
 	Webhooks []MemberWebhook `json:"webhooks,omitzero" doc:"Those that were enabled and that the member created or changed."`
 }

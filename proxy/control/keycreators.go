@@ -53,14 +53,14 @@ func filterCreator(c *call, l *listing) error {
 	return nil
 }
 
-// keysOfMember returns the active and pending keys that a user has created, directly or through other keys. An operator key
-// without the scope clusters gets none.
+// keysOfMember returns the newest active and pending keys that a user has created, directly or through other keys: at most as many as
+// a page. An operator key without the scope clusters gets none.
 func keysOfMember(c *call, cluster uuid.UUID, user string) ([]wire.APIKey, error) {
 	if !c.console && !c.caller.has(scopeClusters) {
 		return nil, nil
 	}
 	return value[[]wire.APIKey](c, "", "SELECT coalesce(json_agg(r ORDER BY created_at DESC), '[]') FROM ("+
-		selectKeys+" AND creator_user = $2 AND "+keyIsLive+") r", cluster, user)
+		selectKeys+" AND creator_user = $2 AND "+keyIsLive+" ORDER BY created_at DESC LIMIT $3) r", cluster, user, maxPageSize)
 }
 
 // revokesKeys reads and authorizes the parameter revoke_keys of a removal.
@@ -72,12 +72,15 @@ func revokesKeys(c *call) (bool, error) {
 	return revoke, c.checkChoice("revoke_keys", "true", "false")
 }
 
-// revokeKeys revokes keys of a cluster in one statement, and updates their status in place.
-func revokeKeys(c *call, cluster uuid.UUID, keys []wire.APIKey) error {
-	var at time.Time
-	ids := make([]uuid.UUID, len(keys))
-	for i := range keys {
-		ids[i], keys[i].Status, keys[i].RevokedAt = keys[i].ID, "revoked", &at
+// revokeKeys revokes all of a user's keys in a cluster, and updates the status of those that keysOfMember has listed.
+func revokeKeys(c *call, cluster uuid.UUID, user string, listed []wire.APIKey) error {
+	if len(listed) == 0 {
+		return nil
 	}
-	return c.db.QueryRow(c.ctx, "SELECT now(), count(queengate.revoke_api_key($1, id)) FROM unnest($2::uuid[]) id", cluster, ids).Scan(&at, nil)
+	var at time.Time
+	for i := range listed {
+		listed[i].Status, listed[i].RevokedAt = "revoked", &at
+	}
+	return c.db.QueryRow(c.ctx, `SELECT now(), count(queengate.revoke_api_key($1, id)) FROM unnest(ARRAY(
+		SELECT id FROM queengate.api_keys WHERE cluster_id = $1 AND creator_user = $2 AND `+keyIsLive+`)) id`, cluster, user).Scan(&at, nil)
 }

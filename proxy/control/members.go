@@ -105,7 +105,7 @@ func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
 	}
 	keys, err := keysOfMember(c, c.cluster, member.UserID)
 	if err == nil && revoke {
-		err = revokeKeys(c, c.cluster, keys)
+		err = revokeKeys(c, c.cluster, member.UserID, keys)
 	}
 	if err != nil {
 		return wire.MemberRemoval{}, err

@@ -59,7 +59,8 @@ func (e *exposition) response() (*response, error) {
 func (e *exposition) counterTable() *seriesTable {
 	var families []family
 	for _, name := range usageCounters {
-		families = append(families, family{"queengate_cluster_" + name + "_total", "counter", "Usage since the start of the month: " + name + "."})
+		help := "Usage since the start of the month: " + name + "."
+		families = append(families, family{"queengate_cluster_" + name + "_total", "counter", help})
 	}
 	return e.table(families...)
 }

@@ -44,7 +44,7 @@ type personCluster struct {
 	Roles    []string      `json:"roles"`
 	Invite   *wire.Invite  `json:"invite,omitzero"`
 	KeyCount int           `json:"key_count" doc:"The active and pending API keys that they created, also through other keys."`
-	Keys     []wire.APIKey `json:"keys,omitzero" doc:"Those keys. Absent in lists, and for an operator key without the scope clusters."`
+	Keys     []wire.APIKey `json:"keys,omitzero" doc:"The newest 1,000. Absent in lists, and for an operator key without the scope clusters."`
 
 	Webhooks []wire.MemberWebhook `json:"webhooks,omitzero" doc:"The enabled ones that they created or changed. Absent like the keys."`
 }
@@ -119,7 +119,7 @@ func removePerson(c *call) (personRemoval, error) {
 	}
 	for _, cluster := range p.Clusters {
 		if err == nil && revoke {
-			err = revokeKeys(c, cluster.ID, cluster.Keys)
+			err = revokeKeys(c, cluster.ID, p.UserID, cluster.Keys)
 		}
 		if err == nil {
 			err = disableWebhooksIfAsked(c, cluster.Webhooks)

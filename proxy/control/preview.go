@@ -22,6 +22,8 @@ const (
 	levelsTimeout = 5 * time.Second
 	// On a plan with more clusters, a raised limit is replayed only for those that had refusals.
 	maxFullyReplayed = 200
+	// maxImpacts bounds each list of a preview, which can have an entry for every limit of every cluster.
+	maxImpacts = 5000
 )
 
 func previewPlan(c *call, in wire.PlanPatch) (out wire.PlanPreview, _ error) {
@@ -89,9 +91,23 @@ func preview(c *call, changes []demand.Change) (wire.PlanPreview, error) {
 	now := time.Now().UTC()
 	warnings := slices.Concat(smallBursts(changes), loadLevels(c, changes), unpredictable(changes))
 	impacts, err := c.api.demand.Preview(c.ctx, changes, now)
-	return wire.PlanPreview{
+	out := wire.PlanPreview{
 		From: now.Add(-demand.Window), To: now, Clusters: len(changes), Items: impacts.Worse, Remaining: impacts.Remaining, Warnings: warnings,
-	}, err
+	}
+	shortenImpacts(&out)
+	return out, err
+}
+
+func shortenImpacts(p *wire.PlanPreview) {
+	shorten := func(list []wire.PlanImpact, what string) []wire.PlanImpact {
+		if len(list) <= maxImpacts {
+			return list
+		}
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%d limits of clusters %s. Only the first %d are listed.", len(list), what, maxImpacts))
+		return list[:maxImpacts]
+	}
+	p.Items = shorten(p.Items, "would restrict them more")
+	p.Remaining = shorten(p.Remaining, "restrict them already")
 }
 
 // patched applies the fields of a patch that bear on enforcement.

@@ -16,3 +16,12 @@ func TestAPreviewedClusterNamesItsTenant(t *testing.T) {
 		t.Errorf("got tenant %s, want %s", got, member.TenantID)
 	}
 }
+
+func TestAPreviewSaysThatItsListIsShortened(t *testing.T) {
+	t.Parallel()
+	p := wire.PlanPreview{Items: make([]wire.PlanImpact, maxImpacts+1), Remaining: make([]wire.PlanImpact, maxImpacts)}
+	shortenImpacts(&p)
+	if len(p.Items) != maxImpacts || len(p.Remaining) != maxImpacts || len(p.Warnings) != 1 {
+		t.Errorf("got %d items, %d remaining and the warnings %q", len(p.Items), len(p.Remaining), p.Warnings)
+	}
+}

@@ -428,8 +428,8 @@ func testExportAndImport(t *testing.T, s *twoCells) {
 
 // The fixture was written by testExportAndImport in the first release with exports. It must never be changed or removed.
 func testImportFixture(t *testing.T, s *twoCells) {
-	s.command("import", "--plan", "dedicated-s", "--file", "testdata/export-v1.qgx", "--tenant", "fixture", "--cluster", "fixture", "--cell", "second").
-		shows(t, 0, "imported")
+	s.command("import", "--plan", "dedicated-s", "--file", "testdata/export-v1.qgx",
+		"--tenant", "fixture", "--cluster", "fixture", "--cell", "second").shows(t, 0, "imported")
 	c := s.open(t, "fixture")
 	var got []string
 	for _, msg := range c.pop(t, "secret/partition/p", "consumerGroup=fresh&subscriptionMode=all&batch=3&wait=true&autoAck=true").Messages {

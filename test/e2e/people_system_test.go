@@ -5,6 +5,9 @@ package e2e
 import (
 	"bytes"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
+	"github.com/queengate/queengate/wire"
 )
 
 func TestPeopleAreRemovedEverywhere(t *testing.T) {
@@ -82,4 +85,24 @@ func TestPeopleKeepEverythingIfARemovalIsRefused(t *testing.T) {
 	x.op.exec(t, "UPDATE queengate.sessions SET created_at = now() - interval '6 minutes' WHERE user_id = $1",
 		x.owner.get("/auth/me").text("user_id"))
 	x.owner.want(403, "DELETE "+ownPeople+"/"+x.email, nil).has(`{"code":"fresh_login_required"}`)
+}
+
+func TestARemovalRevokesMoreKeysThanItLists(t *testing.T) {
+	t.Parallel()
+	s := start(t, stack.Options{})
+	op := s.asOperator(t)
+	slug, _ := op.newTenant()
+	email, _ := op.newMember(slug, "admin")
+	_, admin := op.newMember(slug, "admin")
+	_, err := s.db.Exec(t.Context(), `INSERT INTO queengate.api_keys (cluster_id, name, public_id, hash, scopes, creator, creator_user)
+		SELECT c.id, 'k' || n, lpad(n::text, 8, '0'), sha256(n::text::bytea), '{read}', 'user', u.id
+		FROM queengate.clusters c, queengate.users u, generate_series(1, 1001) n WHERE c.slug = $1 AND u.email = $2`, slug, email)
+	noError(t, err)
+	removal := admin.want(200, "DELETE /api/console/members/"+email+"?revoke_keys=true", nil)
+	if listed := len(decode[wire.MemberRemoval](t, removal.body).Keys); listed != 1000 {
+		t.Errorf("%d keys are listed, want 1,000", listed)
+	}
+	if left := admin.get(consoleKeys + "?status=active&creator=" + email).column("id"); len(left) > 0 {
+		t.Errorf("the keys %v are still active", left)
+	}
 }

@@ -57,10 +57,9 @@ func TestRescueFromABaseBackup(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "yesterday.qgx")
 	s.command("export", "--cluster", "careless", "--cell", "rescue", "--file", file, "--max-pause", "2m").shows(t, 0)
-	s.command("import", "--plan", "dedicated-s", "--as-copy", "--file", file, "--tenant", "careless", "--cluster", "yesterday", "--cell", "rescue").
-		shows(t, 1, "is draining")
-	s.command("import", "--plan", "dedicated-s", "--as-copy", "--file", file, "--tenant", "careless", "--cluster", "yesterday", "--cell", "main").
-		shows(t, 0)
+	asCopy := []string{"import", "--plan", "dedicated-s", "--as-copy", "--file", file, "--tenant", "careless", "--cluster", "yesterday"}
+	s.command(append(asCopy, "--cell", "rescue")...).shows(t, 1, "is draining")
+	s.command(append(asCopy, "--cell", "main")...).shows(t, 0)
 
 	time.Sleep(6 * time.Second) // for a turn of retention, and of the gateway's forwarding
 	if n := backup.Ask("WITH kept AS (DELETE FROM queen.stranded_messages RETURNING 1) SELECT count(*)::text FROM kept"); n != "1" {

@@ -55,7 +55,8 @@ func TestRememberedTokensEndWithTheirKeys(t *testing.T) {
 	algorithms, now := []string{"EdDSA"}, time.Now()
 	keys, keysErr := bearer.NewRemote(bearer.RemoteConfig{Source: source, Algorithms: algorithms, MaxAge: time.Hour})
 	tokens, tokensErr := bearer.New(bearer.Config{Algorithms: algorithms, Keys: keys})
-	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"sub": "a", "exp": now.Add(48 * time.Hour).Unix()}).SignedString(private)
+	claims := jwt.MapClaims{"sub": "a", "exp": now.Add(48 * time.Hour).Unix()}
+	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(private)
 	if err := errors.Join(keysErr, tokensErr, err); err != nil {
 		t.Fatal(err)
 	}
