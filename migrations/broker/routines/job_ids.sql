@@ -28,9 +28,46 @@ BEGIN
     INSERT INTO queen.held_ids SELECT p_tenant, v_uid, p_partition, j.* FROM unnest(p_offsets, p_hashes) j;
 END $$;
 
--- active_holders returns the newest job with each of p_hashes, if no reader has started it or some reader has yet to finish it. frame
--- counts from 0. It finds the job in held_ids, or among the window's hashes. It reads no hash from before the oldest job that could hold
--- an id, so its cost follows the backlog and not the window. No lock.
+-- last_due returns when a cursor's delivered, unfinished job could or can next be delivered: at the end of its lease or of its wait.
+-- An ordered cursor keeps no time for a retry without a wait. The group's last ack then stands in, plus a minute,
+-- since it is recorded late.
+CREATE OR REPLACE FUNCTION queen.last_due(p queen.log_partitions, k queen.log_consumers, p_offset bigint) RETURNS timestamptz
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
+BEGIN
+    IF k.handed_to IS NOT NULL THEN
+        RETURN (SELECT greatest(s.due, k.retry_at) FROM queen.log_spans s
+                 WHERE s.partition_id = p.id AND s.consumer_group = k.consumer_group AND s.last_offset >= p_offset
+                 ORDER BY s.last_offset LIMIT 1);
+    END IF;
+    RETURN coalesce(greatest(k.lease_expires_at, k.retry_at), (
+        SELECT greatest(k.created_at, r.last_ack_at, CASE WHEN k.consumer_group = '__QUEUE_MODE__' THEN q.default_ack_at END)
+          FROM queen.queue_row(p.queue_id) q
+          LEFT JOIN queen.group_registrations r ON r.tenant_id = q.tenant_id AND r.queue = q.name AND r.consumer_group = k.consumer_group
+        ) + interval '1 minute');
+END $$;
+
+-- is_left_behind reports whether a job from before p_since waits only for groups that are not working on it: some group has finished
+-- it, and no other has run it or had it due since then. A group whose subscription starts after the job has not finished it.
+CREATE OR REPLACE FUNCTION queen.is_left_behind(p queen.log_partitions, p_offset bigint, p_since timestamptz) RETURNS boolean
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    v_later text[];
+BEGIN
+    IF (SELECT s.at FROM queen.pushed_at(p, p_offset) s) >= p_since THEN
+        RETURN false;
+    END IF;
+    v_later := ARRAY(SELECT s.consumer_group FROM queen.reader_starts(queen.queue_readers(p.queue_id), p) s
+                      GROUP BY 1 HAVING min(s.committed) >= p_offset);
+    RETURN (SELECT bool_or(r.state IS NULL AND g.consumer_group <> ALL (v_later))
+               AND bool_or(r.state <> 'waiting' AND queen.last_due(p, g.k, p_offset) >= p_since) IS NOT TRUE
+              FROM queen.reader_cursors(p.id) g
+              LEFT JOIN LATERAL queen.job_ranges(g.k, greatest(g.low, p_offset), p_offset) r ON r.state <> 'cancelled') IS TRUE;
+END $$;
+
+-- active_holders returns the newest job with each of p_hashes, if no reader has started it, or if some reader has yet to finish it and it
+-- is not left behind. frame counts from 0.
+-- It finds the job in held_ids, or among the window's hashes. It reads no hash from before the oldest job that could hold an id, so its
+-- cost follows the backlog and not the window. No lock.
 -- queen.push_probe explains the plan. Splitting a row into its hashes costs as much as searching it for about 20 of them, so a short
 -- list searches first.
 CREATE OR REPLACE FUNCTION queen.active_holders(p_partition bigint, p_until text, p_hashes bytea, p_verified bigint, p_window bigint)
@@ -96,7 +133,8 @@ BEGIN
             SELECT h.n::integer - 1, h.at_offset FROM unnest(v_held) WITH ORDINALITY AS h (at_offset, n) WHERE h.at_offset >= p.log_start) f
          GROUP BY f.frame)
     SELECT f.frame, f.at_offset, (SELECT s.at FROM queen.pushed_at(p, f.at_offset) s) FROM found f
-     WHERE (SELECT CASE WHEN p_until = 'started' THEN bool_and(g.holds) ELSE bool_or(g.holds) END FROM (
+     WHERE (SELECT CASE WHEN bool_and(g.holds) THEN true
+                        WHEN p_until = 'finished' AND bool_or(g.holds) THEN NOT queen.is_left_behind(p, f.at_offset, v_since) END FROM (
             SELECT EXISTS (SELECT FROM queen.job_ranges(v_cursors[i], greatest(v_lows[i], f.at_offset), f.at_offset, v_state) r
                             WHERE r.state <> 'cancelled') AS holds
               FROM generate_subscripts(v_lows, 1) i OFFSET 0) g)
