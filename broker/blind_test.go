@@ -25,6 +25,7 @@ func TestATokenWithholdsPayloads(t *testing.T) {
 	blind := func(access wire.Access) []string {
 		return []string{wire.HeaderTenant, tenant.String(), "Authorization", m.token(wire.CellClaims{Tenant: tenant, Access: access, WithholdPayloads: true})}
 	}
+	w.do("POST", "/api/v1/configure", `{"queue":"open","options":{}}`, full...).want(t, 200)
 	w.do("POST", "/api/v1/configure", `{"queue":"sealed","options":{"encryptionEnabled":true}}`, full...).want(t, 200)
 	w.push(`{"items":[{"queue":"open","transactionId":"a","payload":{"n":"secret"}},{"queue":"sealed","transactionId":"b","payload":{"n":"secret"}}]}`, blind(wire.AccessWriteOnly)...)
 

@@ -146,6 +146,7 @@ func TestWithoutAKeyAPushToAnEncryptedQueueIsRefused(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.Encryption = seal.NewRing(nil, testKey(t, 1)) })
 	w.encrypt("q", true)
+	w.encrypt("open", false)
 	w.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":{"n":1}}]}`).refused(t, wire.EncryptionKeyMissing)
 	w.do("POST", "/api/v1/transaction", `{"operations":[`+pushOp("q", "b")+`]}`).refused(t, wire.EncryptionKeyMissing)
 	r := w.push(`{"items":[{"queue":"q","payload":{"n":1}},{"queue":"open","payload":{"n":2}}]}`)
@@ -163,6 +164,7 @@ func TestEncryptionFlagAppliesDespiteStaleCaches(t *testing.T) {
 	keyless, other := serve(t, w.pool, nil), serve(t, w.pool, with(testKey(t, 1)))
 	for i := range 5 {
 		queue := fmt.Sprint("q", i)
+		w.encrypt(queue, false)
 		w.one(queue, "before")
 		keyless.one(queue, "before too")
 		other.encrypt(queue, true)

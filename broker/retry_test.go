@@ -289,6 +289,7 @@ func TestAMissingKeyIsNeitherAnAttemptNorACrash(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"maxDeliveries":1,"encryptionEnabled":true}}`).want(t, 200)
+	w.encrypt("open", false)
 	w.one("q", "m")
 	keyless := serve(t, w.pool, nil)
 	keyless.do("GET", "/api/v1/pop/queue/q?leaseSeconds=1", "").refused(t, wire.EncryptionKeyMissing)

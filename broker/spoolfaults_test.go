@@ -133,7 +133,7 @@ func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 	withKey := func(c *Config) { c.Encryption = ringOf(t) }
 	w := serve(t, pool, withKey)
 	w.do("POST", "/api/v1/configure", `{"queue":"secret","options":{"encryptionEnabled":true}}`).want(t, 200)
-	w.do("POST", "/api/v1/configure", `{"queue":"other","options":{"dedupWindowSeconds":0}}`).want(t, 200)
+	w.do("POST", "/api/v1/configure", `{"queue":"other","options":{"dedupWindowSeconds":0,"encryptionEnabled":false}}`).want(t, 200)
 	sealed := recordFor("q", "1")
 	if err := w.b.spool.Encrypt(sealed); err != nil {
 		t.Fatal(err)

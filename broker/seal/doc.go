@@ -6,6 +6,8 @@
 // takes over from another, and is bound to where the message stands (Place) and to its transaction id: an envelope that
 // was moved to another message, partition, queue or tenant does not open.
 //
+// KV values, error texts and trace data belong to no partition, so their Place has only a tenant.
+//
 // # Bytes
 //
 //	0  1  version, 1

@@ -79,6 +79,7 @@ func newKey(secret []byte) (*Key, error) {
 type Ring struct {
 	active *Key
 	keys   map[KeyID]*Key
+	opened func(KeyID, error) // may be nil
 }
 
 // NewRing returns a ring that seals with active, nil for none, and opens with all. A key may be given twice.
@@ -91,6 +92,14 @@ func NewRing(active *Key, more ...*Key) *Ring {
 		r.keys[k.id] = k
 	}
 	return r
+}
+
+// Observed returns a ring with the same keys, which passes the result of every Open to opened.
+func Observed(r *Ring, opened func(KeyID, error)) *Ring {
+	if r == nil {
+		return &Ring{opened: opened}
+	}
+	return &Ring{active: r.active, keys: r.keys, opened: opened}
 }
 
 // Seals reports whether the ring has a key to seal with.

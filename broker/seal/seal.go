@@ -79,6 +79,15 @@ func (r *Ring) Seal(dst []byte, at *Place, transactionID string, payload []byte)
 // Open appends the payload of an envelope to dst. Errors are those named ErrKey and ErrBroken; they say nothing of the
 // content, and dst is as it was.
 func (r *Ring) Open(dst []byte, at *Place, transactionID string, envelope []byte) ([]byte, error) {
+	out, err := r.open(dst, at, transactionID, envelope)
+	if r != nil && r.opened != nil {
+		id, _ := KeyOf(envelope)
+		r.opened(id, err)
+	}
+	return out, err
+}
+
+func (r *Ring) open(dst []byte, at *Place, transactionID string, envelope []byte) ([]byte, error) {
 	id, ok := KeyOf(envelope)
 	if !ok {
 		return dst, fmt.Errorf("%w: its form is unknown", ErrBroken)

@@ -73,7 +73,7 @@ var tableBounds = map[string]bound{
 	"config_changes":      {other: "131,072 rows, see config_slots"},
 	"config_version":      {other: "16 rows"},
 	"cell_totals":         {other: "one row"},
-	"system_state":        {other: "a row per switch, and one for the control database"},
+	"system_state":        {other: "a row per switch, one for the control database, and one for brokers of 0.11.0"},
 	"epochs":              {other: "the last 1,000"},
 	"heartbeat":           {other: "one row"},
 	"idle_polls":          {other: "64 rows per broker, with the groups that polled in one minute; see SaveIdlePolls"},

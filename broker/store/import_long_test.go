@@ -85,7 +85,7 @@ func TestAnImportLeavesTheSharedSequencesUsable(t *testing.T) {
 	other := w.fill("other").id
 	version := func(tenant uuid.UUID) (applied, locked int64) {
 		w.scan(`SELECT version FROM queen.kv_apply($1, '{}', '{n}', '{k}', '{1}', '{NULL}', '{NULL}', 1, NULL)`, []any{tenant}, &applied)
-		w.scan(`SELECT versions[1] FROM queen.kv_lock($1, NULL, 1)`, []any{tenant}, &locked)
+		w.scan(`SELECT versions[1] FROM queen.kv_begin($1, NULL, 1)`, []any{tenant}, &locked)
 		return applied, locked
 	}
 	e := exportFilled(t)

@@ -27,6 +27,12 @@ func (s *Store) RunKV(ctx context.Context, tenant uuid.UUID, calls []*KVCall) {
 	calls = s.runSimpleKV(ctx, tenant, calls)
 	for attempt := 0; len(calls) > 0; attempt++ {
 		err := s.commitKV(ctx, tenant, calls)
+		if isKeyError(err) && len(calls) > 1 { // one unreadable value must not fail the other calls
+			for i := range calls {
+				s.RunKV(ctx, tenant, calls[i:i+1])
+			}
+			return
+		}
 		var refused []*KVCall
 		for _, c := range calls {
 			if err != nil {
@@ -49,7 +55,7 @@ func (s *Store) commitKV(ctx context.Context, tenant uuid.UUID, calls []*KVCall)
 	}
 	defer conn.Release()
 	for range transactRepeats {
-		err = withKV(ctx, conn.Conn(), tenant, calls, func() (bool, error) { return true, nil })
+		err = s.withKV(ctx, conn.Conn(), tenant, calls, func() (bool, error) { return true, nil })
 		if !pg.Retryable(err) {
 			break
 		}

@@ -63,15 +63,21 @@ func (tx *kvTx) readList(ctx context.Context, op *wire.KVOp, r *wire.KVResult, b
 	sql, keys := selectKeys(op)
 	args := append([]any{tx.tenant, op.Namespace, limit + 1, liveAt, budget, kvRowOverhead, !op.KeysOnly}, keys...)
 	var b pgx.Batch
-	tx.queueWrites(&b)
+	if err := tx.queueWrites(&b); err != nil {
+		return err
+	}
 	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
 		var key []byte
 		var fits bool
-		return tx.eachRow(rows, &key, &fits, func(row wire.KVRow) {
-			if r.Truncated = !fits || len(r.Rows) == limit; !r.Truncated {
-				row.Key = string(key)
-				r.Rows = append(r.Rows, row)
+		return tx.eachRow(rows, &key, &fits, func(row wire.KVRow) error {
+			r.Truncated = !fits || len(r.Rows) == limit
+			if r.Truncated {
+				return nil
 			}
+			row.Key = string(key)
+			err := tx.open(op.Namespace, &row)
+			r.Rows = append(r.Rows, row)
+			return err
 		})
 	})
 	return tx.conn.SendBatch(ctx, &b).Close()

@@ -251,9 +251,9 @@ func TestAKVCallLocksEachOfItsKeys(t *testing.T) {
 	}
 	ops := []wire.KVOp{incrKey("a", 1), incrKey("b", 1)}
 	rollBack := func() (bool, error) { return false, nil }
-	err := withKV(w.ctx, w.connect(), w.tenant, []*KVCall{{Ops: ops}}, func() (bool, error) {
+	err := New(w.pool).withKV(w.ctx, w.connect(), w.tenant, []*KVCall{{Ops: ops}}, func() (bool, error) {
 		for _, op := range ops {
-			if err := withKV(w.ctx, rival, w.tenant, []*KVCall{{Ops: []wire.KVOp{op}}}, rollBack); pg.State(err) != lockNotAvailable {
+			if err := New(w.pool).withKV(w.ctx, rival, w.tenant, []*KVCall{{Ops: []wire.KVOp{op}}}, rollBack); pg.State(err) != lockNotAvailable {
 				t.Errorf("a second call on key %s: got %v, want a lock timeout", op.Key, err)
 			}
 		}

@@ -10,15 +10,23 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
 var (
-	lockKV    = statement(`SELECT locked_at, closed, used_keys, used_bytes, versions FROM queen.kv_lock($1, $2, $3)`)
-	readKV    = statement(`SELECT ordinal, size, value, version, created_at, updated_at, expires_at FROM queen.kv_read($1, $2, $3, $4)`)
-	writeKV   = statement(`SELECT queen.kv_write($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
-	accountKV = statement(`SELECT queen.kv_account($1, $2, $3, $4, $5)`)
+	lockKV       = statement(`SELECT locked_at, closed, used_keys, used_bytes, versions, sealing FROM queen.kv_begin($1, $2, $3)`)
+	readKV       = statement(`SELECT ordinal, size, value, version, created_at, updated_at, expires_at FROM queen.kv_read($1, $2, $3, $4)`)
+	writeKV      = statement(`SELECT queen.kv_write($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+	accountKV    = statement(`SELECT queen.kv_account($1, $2, $3, $4, $5)`)
+	markKVSealed = statement(`UPDATE queen.tenants SET kv_sealed = true WHERE tenant_id = $1`)
+)
+
+// The values of `sealing` in queen.kv_begin, besides "yes".
+const (
+	sealingOff   = "no"
+	sealingFirst = "first"
 )
 
 const (
@@ -46,6 +54,7 @@ type kvUsage struct{ keys, bytes int64 }
 type kvTx struct {
 	conn   *pgx.Conn
 	tenant uuid.UUID
+	keys   *seal.Ring
 
 	entries    []kvEntry
 	index      map[kvName]int // into entries
@@ -55,6 +64,7 @@ type kvTx struct {
 
 	now               time.Time
 	closed            bool
+	sealing           string
 	versions          []int64 // unused so far
 	initial, usage    kvUsage
 	maxKeys, maxBytes *int64    // the limits under which usage last grew
@@ -65,8 +75,8 @@ func newKVTx(conn *pgx.Conn, tenant uuid.UUID, keys int) *kvTx {
 	return &kvTx{conn: conn, tenant: tenant, entries: make([]kvEntry, 0, keys), index: make(map[kvName]int, keys)}
 }
 
-// withKV begins a transaction on conn, evaluates calls and runs rest. It commits if rest says so, and otherwise rolls back.
-func withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCall, rest func() (commit bool, err error)) error {
+// withKV begins a transaction on conn, evaluates calls and runs rest. It commits if rest returns true, and otherwise rolls back.
+func (s *Store) withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCall, rest func() (bool, error)) error {
 	ctx = context.WithoutCancel(ctx)
 	defer func() {
 		if conn.PgConn().TxStatus() != 'I' {
@@ -74,6 +84,7 @@ func withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCa
 		}
 	}()
 	tx := newKVTx(conn, tenant, len(calls))
+	tx.keys = s.keys.Load()
 	if err := tx.run(ctx, calls); err != nil {
 		return rolledBack(pg.Error("kv", err))
 	}
@@ -106,12 +117,17 @@ func (tx *kvTx) run(ctx context.Context, calls []*KVCall) error {
 			}
 		}
 		b.Queue(lockKV, tx.tenant, tx.keyLocks(), tx.writes).QueryRow(func(r pgx.Row) error {
-			return r.Scan(&tx.now, &tx.closed, &tx.initial.keys, &tx.initial.bytes, &tx.versions)
+			return r.Scan(&tx.now, &tx.closed, &tx.initial.keys, &tx.initial.bytes, &tx.versions, &tx.sealing)
 		})
 		tx.queueRead(&b)
 	}
 	if err := tx.conn.SendBatch(ctx, &b).Close(); err != nil {
 		return err
+	}
+	if tx.sealing == sealingFirst && tx.writes > 0 { // it locks the tenant's row, which must precede the locks of rest
+		if _, err := tx.conn.Exec(ctx, markKVSealed, tx.tenant); err != nil {
+			return err
+		}
 	}
 	tx.usage = tx.initial
 	for _, c := range calls {
@@ -197,35 +213,60 @@ func (tx *kvTx) queueRead(b *pgx.Batch) {
 	namespaces, keys, valueBytes := make([]string, n), make([][]byte, n), make([]int32, n)
 	for i := range tx.entries {
 		e := &tx.entries[i]
-		namespaces[i], keys[i], valueBytes[i] = e.namespace, []byte(e.key), e.valueBytes
+		namespaces[i], keys[i] = e.namespace, []byte(e.key)
+		if e.valueBytes > 0 {
+			valueBytes[i] = e.valueBytes + seal.Overhead
+		}
 	}
 	b.Queue(readKV, tx.tenant, namespaces, pgtype.FlatArray[[]byte](keys), valueBytes).Query(func(rows pgx.Rows) error {
 		var ordinal int
 		var size int32
-		return tx.eachRow(rows, &ordinal, &size, func(row wire.KVRow) {
+		return tx.eachRow(rows, &ordinal, &size, func(row wire.KVRow) error {
 			e := &tx.entries[ordinal-1]
 			e.size, row.Key = size, e.key
-			if !row.Expired {
-				e.row = row
+			if row.Expired {
+				return nil
 			}
+			e.row = row
+			return tx.open(e.namespace, &e.row)
 		})
 	})
 }
 
+// open decrypts the value of a stored row, if it is encrypted.
+func (tx *kvTx) open(namespace string, row *wire.KVRow) error {
+	if !seal.Is(row.Value) {
+		return nil
+	}
+	value, err := seal.OpenValue(tx.keys, &seal.Value{Tenant: tx.tenant, KVName: namespace + "/" + row.Key, Stored: row.Value})
+	if err != nil {
+		return KeyError(err)
+	}
+	row.Value = value
+	return nil
+}
+
+// storedValue returns the value of an entry as the table holds it.
+func (tx *kvTx) storedValue(e *kvEntry) ([]byte, error) {
+	if tx.sealing == sealingOff || e.row.Version == 0 {
+		return e.row.Value, nil
+	}
+	return seal.SealKV(tx.keys, tx.tenant, e.namespace+"/"+e.key, e.row.Value)
+}
+
 // eachRow scans rows whose columns are first, second, value, version, created_at, updated_at and expires_at.
-func (tx *kvTx) eachRow(rows pgx.Rows, first, second any, each func(wire.KVRow)) error {
+func (tx *kvTx) eachRow(rows pgx.Rows, first, second any, each func(wire.KVRow) error) error {
 	var row wire.KVRow
 	var expires pgtype.Timestamptz
 	_, err := pgx.ForEachRow(rows, []any{first, second, &row.Value, &row.Version, &row.CreatedAt, &row.UpdatedAt, &expires}, func() error {
 		row.ExpiresAt, row.Expired = expires.Time, expires.Valid && !expires.Time.After(tx.now)
-		each(row)
-		return nil
+		return each(row)
 	})
 	return err
 }
 
 // queueWrites adds the statement that stores the changed entries, if there are any.
-func (tx *kvTx) queueWrites(b *pgx.Batch) {
+func (tx *kvTx) queueWrites(b *pgx.Batch) error {
 	var (
 		namespaces       []string
 		keys, values     pgtype.FlatArray[[]byte]
@@ -239,7 +280,11 @@ func (tx *kvTx) queueWrites(b *pgx.Batch) {
 			continue
 		}
 		e.dirty = false
-		namespaces, keys, values = append(namespaces, e.namespace), append(keys, []byte(e.key)), append(values, e.row.Value)
+		value, err := tx.storedValue(e)
+		if err != nil {
+			return KeyError(err)
+		}
+		namespaces, keys, values = append(namespaces, e.namespace), append(keys, []byte(e.key)), append(values, value)
 		sizes, versions = append(sizes, e.size), append(versions, e.row.Version)
 		created = append(created, pgtype.Timestamptz{Time: e.row.CreatedAt, Valid: true})
 		expires = append(expires, pgtype.Timestamptz{Time: e.row.ExpiresAt, Valid: !e.row.ExpiresAt.IsZero()})
@@ -247,11 +292,14 @@ func (tx *kvTx) queueWrites(b *pgx.Batch) {
 	if len(keys) > 0 {
 		b.Queue(writeKV, tx.tenant, tx.now, namespaces, keys, values, sizes, versions, created, expires)
 	}
+	return nil
 }
 
 func (tx *kvTx) commit(ctx context.Context) error {
 	var b pgx.Batch
-	tx.queueWrites(&b)
+	if err := tx.queueWrites(&b); err != nil {
+		return err
+	}
 	if b.Len() == 0 && tx.changes {
 		b.Queue(pg.AwaitStandby)
 	}

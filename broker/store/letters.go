@@ -23,7 +23,7 @@ type Letter struct {
 	MessageID     uuid.UUID // Nil when Payload is nil
 	TransactionID string    // "" when neither the segment nor the acknowledgement told
 	Payload       []byte    // as stored: the JSON text as pushed, or an envelope of package seal; nil: retention had removed it
-	Error         string
+	Error         string    // as stored: it may be encrypted
 	RetryCount    int       // failed calls charged before this one
 	CreatedAt     time.Time // of the message; zero when Payload is nil
 	FailedAt      time.Time
@@ -68,13 +68,9 @@ coalesce(d.transaction_id, ''), d.payload, d.error, d.retry_count, d.created_at,
 	// wantedPrefix is a LIKE pattern for the text before the first placeholder. It spares most rows the regular expressions.
 	wantedPrefix = `(SELECT regexp_replace(split_part(substr($4, 2), '<', 1), '[\x01-\x20\x7f%\\]', '_', 'g') || '%')`
 
-	// letterWhere takes the parameters of LetterFilter.args. The queue comes first where there is one, so that the
-	// index by queue fits.
-	letterWhere = `d.tenant_id = $1 AND ($2::text IS NULL OR d.consumer_group = $2) AND ($3::text IS NULL OR d.partition_name = $3)
-  AND CASE WHEN $4::text IS NULL THEN true WHEN ascii($4) <> 1 THEN strpos(d.error, $4) > 0
-      ELSE d.error LIKE ` + wantedPrefix + `
-       AND (regexp_replace(queen.error_signature(d.error), ` + controlsToSpaces + `) = ` + wantedSignature + `
-         OR regexp_replace(queen.error_signature_with_codes(d.error), ` + controlsToSpaces + `) = ` + wantedSignature + `) END
+	// letterScope takes the parameters of LetterFilter.args, but ignores the error. The queue comes first where there is one, so that
+	// the index by queue fits.
+	letterScope = `d.tenant_id = $1 AND ($2::text IS NULL OR d.consumer_group = $2) AND ($3::text IS NULL OR d.partition_name = $3)
   AND ($5::timestamptz IS NULL OR d.failed_at >= $5)
   AND ($6::timestamptz IS NULL OR d.failed_at < $6) AND ($7::text[] IS NULL OR d.transaction_id = ANY ($7))`
 	letterOfQueue = ` AND d.queue = $8`
@@ -99,11 +95,21 @@ LEFT JOIN queen.log_partitions p ON p.id = d.partition_id
 WHERE w.before < `
 )
 
+// letterWhere is letterScope with the filter by error. The parameter ids has the result of sealedMatches.
+func letterWhere(ids string) string {
+	return letterScope + `
+  AND CASE WHEN $4::text IS NULL THEN true WHEN queen.is_sealed_text(d.error) THEN d.id IN (SELECT unnest(` + ids + `::uuid[]))
+      WHEN ascii($4) <> 1 THEN strpos(d.error, $4) > 0
+      ELSE d.error LIKE ` + wantedPrefix + `
+       AND (regexp_replace(queen.error_signature(d.error), ` + controlsToSpaces + `) = ` + wantedSignature + `
+         OR regexp_replace(queen.error_signature_with_codes(d.error), ` + controlsToSpaces + `) = ` + wantedSignature + `) END`
+}
+
 // Indexes: log_dlq_tenant or log_dlq_queue, log_dlq_pkey, log_partitions_pkey. No lock.
 var (
-	listLetters = statement(letterPage + letterWhere + ` AND (d.failed_at, d.id) < ($8, $9)` + letterPageEnd +
+	listLetters = statement(letterPage + letterWhere("$13") + ` AND (d.failed_at, d.id) < ($8, $9)` + letterPageEnd +
 		` LIMIT $10 OFFSET $11` + letterPageJoin + `$12 AND w.place < $10 ORDER BY d.failed_at DESC, d.id DESC`)
-	listQueueLetters = statement(letterPage + letterWhere + letterOfQueue + ` AND (d.failed_at, d.id) < ($9, $10)` + letterPageEnd +
+	listQueueLetters = statement(letterPage + letterWhere("$14") + letterOfQueue + ` AND (d.failed_at, d.id) < ($9, $10)` + letterPageEnd +
 		` LIMIT $11 OFFSET $12` + letterPageJoin + `$13 AND w.place < $11 ORDER BY d.failed_at DESC, d.id DESC`)
 
 	// IS TRUE keeps the planner off the tenant's index, which it would scan for a tenant that is missing from the statistics.
@@ -136,7 +142,7 @@ WHERE p.uid = $2 AND q.tenant_id = $1 AND ` + letterOfMessage + ` ORDER BY d.fai
 	// Letters that others hold are on their way out and skipped: this waits for nobody. Index: log_dlq_queue.
 	purgeLetters = statement(`WITH gone AS (
     DELETE FROM queen.log_dlq WHERE id IN (
-        SELECT d.id FROM queen.log_dlq d WHERE ` + letterWhere + letterOfQueue + `
+        SELECT d.id FROM queen.log_dlq d WHERE ` + letterWhere("$10") + letterOfQueue + `
         ORDER BY d.failed_at DESC, d.id DESC LIMIT $9 FOR UPDATE SKIP LOCKED)
     RETURNING 1
 ) SELECT count(*) FROM gone`)
@@ -168,7 +174,7 @@ func optional[T comparable](v T) *T {
 	return &v
 }
 
-// args are the first parameters of the statements that letterWhere is in.
+// args are the first parameters of the statements that letterScope is in.
 func (f *LetterFilter) args(tenant uuid.UUID) []any {
 	args := []any{
 		tenant, optional(f.Group), optional(f.Partition), f.errorFilter(), optional(f.From), optional(f.Before), f.TransactionIDs,
@@ -193,8 +199,12 @@ func (s *Store) Letters(ctx context.Context, tenant uuid.UUID, f LetterFilter, a
 	if f.Queue != "" {
 		sql = listQueueLetters
 	}
+	sealed, err := s.sealedMatches(ctx, tenant, &f, f.newestSealed(), after, skip+limit+1)
+	if err != nil {
+		return nil, false, err
+	}
 	found := 0
-	page, err = s.letters(ctx, sql, append(f.args(tenant), after.FailedAt, after.ID, limit+1, skip, maxBytes), &found)
+	page, err = s.letters(ctx, sql, append(f.args(tenant), after.FailedAt, after.ID, limit+1, skip, maxBytes, sealed), &found)
 	return page, found > len(page), err
 }
 
@@ -265,7 +275,11 @@ func (s *Store) DeleteLetter(ctx context.Context, tenant, partition uuid.UUID, t
 // PurgeLetters deletes at most limit dead letters, in a commit of its own, and returns how many; 0 means that nothing
 // is left that another session is not moving or deleting. f.Queue must be set.
 func (s *Store) PurgeLetters(ctx context.Context, tenant uuid.UUID, f LetterFilter, limit int) (deleted int64, err error) {
-	err = s.commit(ctx, "purge dead letters", purgeLetters, append(f.args(tenant), limit), []any{&deleted})
+	sealed, err := s.sealedMatches(ctx, tenant, &f, f.newestSealed(), firstLetter, limit)
+	if err != nil {
+		return 0, err
+	}
+	err = s.commit(ctx, "purge dead letters", purgeLetters, append(f.args(tenant), limit, sealed), []any{&deleted})
 	return deleted, err
 }
 

@@ -96,7 +96,7 @@ func (s *Store) QueuesAfter(ctx context.Context, tenant uuid.UUID, after string,
 var wakeWaitingGroups = statement(`SELECT queen.wake_waiting_groups($1)`)
 
 // Configure creates the queue with its Default partition, or rewrites its options, and returns the result.
-// A new queue starts from the defaults of configure in both modes. What comes out
+// A new queue starts from the defaults of configure, but a merge encrypts it if a push would. What comes out
 // without retention is the business of caps.Unbounded. Errors: wire.QuotaExceeded with Limit queues or retention,
 // wire.InvalidRequest for options that no queue can have, wire.Conflict if unordered cannot be changed or a Kafka topic
 // must keep its messages, wire.PreconditionFailed if req.Expect is not met; nothing changed then.
@@ -121,6 +121,7 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 		stored, current := q.Options, q.Version()
 		if created > 0 {
 			stored, current = wire.DefaultOptions(), 0
+			stored.EncryptionEnabled = q.Options.EncryptionEnabled // the cluster's default
 		}
 		q.Options = req.Apply(stored, wire.DefaultOptions())
 		if !req.NamesRetention() && stored.CleanupPolicy == "" {
@@ -155,7 +156,7 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 			}
 		}
 		if stored.EncryptionEnabled != q.Options.EncryptionEnabled {
-			q.EncryptionEnded = stored.EncryptionEnabled
+			q.EncryptionEnded = stored.EncryptionEnabled && created == 0
 			if _, err := tx.Exec(ctx, setEncryption, q.ID, q.Options.EncryptionEnabled); err != nil {
 				return err
 			}

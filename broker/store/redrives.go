@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -79,7 +80,7 @@ const redrivable = ` AND d.consumer_group <> '` + wire.TimerGroup + `'`
 
 var (
 	countLetters = statement(`SELECT count(*) FROM (
-    SELECT 1 FROM queen.log_dlq d WHERE ` + letterWhere + letterOfQueue + redrivable + ` LIMIT $9::bigint) l`)
+    SELECT 1 FROM queen.log_dlq d WHERE ` + letterWhere("$10") + letterOfQueue + redrivable + ` LIMIT $9::bigint) l`)
 
 	// The tenant's row keeps the count of running ones exact.
 	lockTenant   = statement(`SELECT queen.lock_tenant($1)`)
@@ -115,7 +116,7 @@ RETURNING ` + redriveColumns)
 	redriveHeld = `r.id = $1 AND r.fence = $2 AND r.state = 'running'`
 	// The page of a redrive goes from old to new. Index: log_dlq_queue, backwards.
 	redrivePage = statement(`SELECT d.id, d.failed_at, d.partition_id, d.partition_name, coalesce(octet_length(d.payload), -1)
-FROM queen.log_dlq d WHERE ` + letterWhere + letterOfQueue + redrivable + ` AND (d.failed_at, d.id) > ($9, $10)
+FROM queen.log_dlq d WHERE ` + letterWhere("$12") + letterOfQueue + redrivable + ` AND (d.failed_at, d.id) > ($9, $10)
 ORDER BY d.failed_at, d.id LIMIT $11`)
 	redriveLeft   = statement(`SELECT r.max_letters - r.moved - r.duplicate - r.failed FROM queen.redrives r WHERE r.id = $1`)
 	settleRedrive = statement(`UPDATE queen.redrives r SET after_failed_at = $3, after_id = $4, failed = r.failed + $5,
@@ -127,7 +128,7 @@ WHERE ` + redriveHeld)
     holder = NULL, lease_until = NULL WHERE ` + redriveHeld)
 )
 
-func scanRedrive(row pgx.Row) (*Redrive, error) {
+func (s *Store) scanRedrive(row pgx.Row) (*Redrive, error) {
 	r := new(Redrive)
 	var from, finished, after *time.Time
 	f := &r.Filter
@@ -135,6 +136,9 @@ func scanRedrive(row pgx.Row) (*Redrive, error) {
 		&r.Listed, &r.Limit, &r.Destination.Queue, &r.Destination.Partition, &r.Rate, &r.Producer, &r.State, &r.Matched, &r.Moved, &r.Duplicate,
 		&r.Failed, &r.Error, &r.Created, &finished, &after, &r.after.ID, &r.fence); err != nil {
 		return nil, err
+	}
+	if text, err := seal.OpenText(s.keys.Load(), r.Tenant, f.ErrorPart); err == nil { // otherwise it stays encrypted, and the redrive fails
+		f.ErrorPart = text
 	}
 	if signature, ok := strings.CutPrefix(f.ErrorPart, signatureMark); ok {
 		f.ErrorPart, f.Signature = "", signature
@@ -154,7 +158,12 @@ func scanRedrive(row pgx.Row) (*Redrive, error) {
 // CountLetters returns how many letters a redrive with this filter would find now; it counts no further than limit (0: to
 // the end). f.Queue must be set.
 func (s *Store) CountLetters(ctx context.Context, tenant uuid.UUID, f LetterFilter, limit int) (n int64, err error) {
-	err = s.query(ctx, "count dead letters", countLetters, append(f.args(tenant), optional(limit)), func(rows pgx.Rows) error { return rows.Scan(&n) })
+	sealed, err := s.sealedMatches(ctx, tenant, &f, oldestSealed, LetterKey{}, limit)
+	if err != nil {
+		return 0, err
+	}
+	args := append(f.args(tenant), optional(limit), sealed)
+	err = s.query(ctx, "count dead letters", countLetters, args, func(rows pgx.Rows) error { return rows.Scan(&n) })
 	return n, err
 }
 
@@ -180,6 +189,10 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 	if r.Allowance > 0 && matched > int64(r.Allowance) {
 		limit, matched = r.Allowance, int64(r.Allowance)
 	}
+	errorFilter, err := s.storedErrorFilter(ctx, r)
+	if err != nil {
+		return nil, err
+	}
 	ctx = context.WithoutCancel(ctx) // it commits
 	var started *Redrive
 	err = s.inTx(ctx, "start redrive", func(tx pgx.Tx) error {
@@ -198,8 +211,8 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 			return err
 		}
 		var err error
-		started, err = scanRedrive(tx.QueryRow(ctx, insertRedrive, uuid.Must(uuid.NewV7()), r.Tenant, f.Queue, optional(f.Group),
-			optional(f.Partition), f.errorFilter(), optional(f.From), f.Before, f.TransactionIDs,
+		started, err = s.scanRedrive(tx.QueryRow(ctx, insertRedrive, uuid.Must(uuid.NewV7()), r.Tenant, f.Queue, optional(f.Group),
+			optional(f.Partition), errorFilter, optional(f.From), f.Before, f.TransactionIDs,
 			optional(r.Destination.Queue), optional(r.Destination.Partition), r.Rate, r.Producer, matched, optional(limit), r.BillingKey))
 		return err
 	})
@@ -207,6 +220,23 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 		return nil, pg.Error("start redrive", err)
 	}
 	return started, nil
+}
+
+// storedErrorFilter returns a redrive's filter by error as its row holds it. The filter quotes errors, so it is encrypted as they are.
+func (s *Store) storedErrorFilter(ctx context.Context, r *Redrive) (*string, error) {
+	filter := r.Filter.errorFilter()
+	if filter == nil {
+		return nil, nil
+	}
+	seals, err := s.SealsValues(ctx, r.Tenant)
+	if err != nil || !seals {
+		return new(seal.PlainText(*filter)), err
+	}
+	sealed, err := seal.SealError(s.keys.Load(), r.Tenant, *filter)
+	if err != nil {
+		return nil, KeyError(err)
+	}
+	return &sealed, nil
 }
 
 // maxRedriveWait bounds what a refusal says of the time until a redrive ends: somebody may cancel one.
@@ -227,7 +257,7 @@ func tooManyRedrives(running int, seconds float64) error {
 func (s *Store) Redrives(ctx context.Context, tenant uuid.UUID, queue string, state RedriveState, limit int) (all []*Redrive, err error) {
 	args := []any{tenant, optional(queue), optional(string(state)), limit}
 	err = s.query(ctx, "list redrives", listRedrives, args, func(rows pgx.Rows) error {
-		r, err := scanRedrive(rows)
+		r, err := s.scanRedrive(rows)
 		all = append(all, r)
 		return err
 	})
@@ -236,7 +266,7 @@ func (s *Store) Redrives(ctx context.Context, tenant uuid.UUID, queue string, st
 
 // Redrive returns a redrive of the tenant, nil when there is none.
 func (s *Store) Redrive(ctx context.Context, tenant, id uuid.UUID) (*Redrive, error) {
-	r, err := scanRedrive(s.queryRow(ctx, "read redrive", redriveByID, tenant, id))
+	r, err := s.scanRedrive(s.queryRow(ctx, "read redrive", redriveByID, tenant, id))
 	return orNone(r, "read redrive", err)
 }
 
@@ -273,7 +303,7 @@ func (s *Store) redriveCommit(ctx context.Context, op, sql string, args ...any) 
 		return nil, err
 	}
 	defer conn.Release()
-	r, err := scanRedrive(conn.QueryRow(context.WithoutCancel(ctx), sql, args...))
+	r, err := s.scanRedrive(conn.QueryRow(context.WithoutCancel(ctx), sql, args...))
 	return orNone(r, op, pg.Confirmed(conn.Conn(), err))
 }
 
@@ -299,10 +329,13 @@ func (s *Store) RedrivePage(ctx context.Context, r *Redrive, limit int) ([]Redri
 			return nil, nil
 		}
 	}
+	sealed, err := s.sealedMatches(ctx, r.Tenant, &r.Filter, oldestSealed, r.after, limit)
+	if err != nil {
+		return nil, err
+	}
 	var items []RedriveItem
-	after := r.after
-	args := append(r.Filter.args(r.Tenant), after.FailedAt, after.ID, limit)
-	err := s.query(ctx, "read redrive page", redrivePage, args, func(rows pgx.Rows) error {
+	args := append(r.Filter.args(r.Tenant), r.after.FailedAt, r.after.ID, limit, sealed)
+	err = s.query(ctx, "read redrive page", redrivePage, args, func(rows pgx.Rows) error {
 		var it RedriveItem
 		err := rows.Scan(&it.ID, &it.FailedAt, &it.PartitionID, &it.Partition, &it.Bytes)
 		items = append(items, it)

@@ -1,12 +1,15 @@
 package store
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/pg"
 )
 
@@ -38,21 +41,44 @@ type ErrorCount struct {
 	Count int64
 }
 
+const (
+	topErrors      = 10
+	topErrorLength = 500
+)
+
+// Equal errors differ when they are encrypted, so SQL cannot count those. It returns them one by one, of the newest 10,000 dead letters.
 var deadLetterSummary = statement(`SELECT coalesce(sum(e.n), 0)::bigint,
     (SELECT count(DISTINCT d.partition_id) FROM queen.log_dlq d WHERE d.tenant_id = $1),
-    coalesce((array_agg(e.error ORDER BY e.n DESC, e.error))[1:10], '{}'), coalesce((array_agg(e.n ORDER BY e.n DESC, e.error))[1:10], '{}')
-FROM (SELECT queen.cut_text(d.error, 500) AS error, count(*) AS n FROM queen.log_dlq d WHERE d.tenant_id = $1 GROUP BY 1) e`)
+    coalesce((array_agg(e.error ORDER BY e.n DESC, e.error) FILTER (WHERE e.error IS NOT NULL))[1:10], '{}'),
+    coalesce((array_agg(e.n ORDER BY e.n DESC, e.error) FILTER (WHERE e.error IS NOT NULL))[1:10], '{}'),
+    ARRAY(SELECT queen.cut_text(d.error, 500) FROM (
+              SELECT d.error FROM queen.log_dlq d WHERE d.tenant_id = $1 ORDER BY d.failed_at DESC, d.id DESC LIMIT 10000) d
+           WHERE (SELECT t.encrypts FROM queen.tenants t WHERE t.tenant_id = $1) AND queen.is_sealed_text(d.error))
+FROM (SELECT CASE WHEN NOT queen.is_sealed_text(d.error) THEN queen.cut_text(d.error, 500) END AS error, count(*) AS n
+        FROM queen.log_dlq d WHERE d.tenant_id = $1 GROUP BY 1) e`)
 
-// DeadLetters sums up the dead letters of the tenant.
+// DeadLetters sums up the dead letters of the tenant. TopErrors leaves out the errors that cannot be decrypted.
 func (s *Store) DeadLetters(ctx context.Context, tenant uuid.UUID) (d DeadLetterSummary, err error) {
-	var texts []string
+	var texts, sealed []string
 	var counts []int64
-	if err := s.queryRow(ctx, "summarize dead letters", deadLetterSummary, tenant).Scan(&d.Total, &d.Partitions, &texts, &counts); err != nil {
+	err = s.queryRow(ctx, "summarize dead letters", deadLetterSummary, tenant).Scan(&d.Total, &d.Partitions, &texts, &counts, &sealed)
+	if err != nil {
 		return d, pg.Error("dead letter summary", err)
 	}
-	for i := range texts {
-		d.TopErrors = append(d.TopErrors, ErrorCount{texts[i], counts[i]})
+	byText := map[string]int64{}
+	for i, text := range texts {
+		byText[text] = counts[i]
 	}
+	for _, stored := range sealed {
+		if text, err := seal.OpenText(s.keys.Load(), tenant, stored); err == nil {
+			byText[firstCharacters(text, topErrorLength)]++
+		}
+	}
+	for text, count := range byText {
+		d.TopErrors = append(d.TopErrors, ErrorCount{text, count})
+	}
+	slices.SortFunc(d.TopErrors, func(a, b ErrorCount) int { return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Error, b.Error)) })
+	d.TopErrors = d.TopErrors[:min(len(d.TopErrors), topErrors)]
 	return d, nil
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/broker/internal/lease"
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/wire"
@@ -40,6 +41,7 @@ type Store struct {
 	strays    strays
 	commits   commitTimes
 	heartbeat atomic.Pointer[lease.Heartbeat] // nil unless a broker runs
+	keys      atomic.Pointer[seal.Ring]       // likewise
 	options
 }
 

@@ -78,7 +78,9 @@ FROM queen.fences WHERE tenant = $1 AND attempt = $2 AND state = 'active'`)
 
 	// An envelope holds its key's id in the clear. A compressed segment (byte 3) hides it, so it counts for every key.
 	findKeys = statement(`SELECT ARRAY(SELECT k FROM unnest($2::text[]) k, decode(k, 'hex') key_id
-WHERE EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = $1 AND position(key_id IN t.payload) > 0)
+WHERE EXISTS (SELECT FROM queen.stored_values($1) v
+               WHERE position(CASE WHEN v.source = 'kv' THEN key_id ELSE textsend(encode('\x01' || key_id, 'base64')) END IN v.value) > 0)
+   OR EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = $1 AND position(key_id IN t.payload) > 0)
    OR EXISTS (SELECT FROM queen.log_dlq d WHERE d.tenant_id = $1 AND position(key_id IN d.payload) > 0)
    OR EXISTS (SELECT FROM queen.stream_queries q JOIN queen.stream_state s ON s.query_id = q.id
                WHERE q.tenant_id = $1 AND position(key_id IN s.value) > 0)
@@ -98,8 +100,8 @@ WHERE before < 262144`)
         + (SELECT coalesce(sum(bytes), 0) FROM queen.retained_ledger WHERE tenant_id = $1)
         + (SELECT coalesce(sum(bytes), 0) FROM queen.kv_usage WHERE tenant_id = $1))::bigint,
     n.live, n.live > 0 OR EXISTS (SELECT FROM queen.fences WHERE tenant = $1 AND state IN ('copying', 'paused', 'frozen')),
-    NOT EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1
-        AND (q.encryption_enabled OR EXISTS (SELECT FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.sealed))),
+    NOT EXISTS (SELECT FROM queen.tenants WHERE tenant_id = $1 AND encrypts) AND NOT EXISTS (SELECT FROM queen.queues q
+        WHERE q.tenant_id = $1 AND EXISTS (SELECT FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.sealed)),
     queen.count_idle_rows($1)
 FROM queen.count_rows($1, '{live}', 5000000) AS n (live)`)
 )

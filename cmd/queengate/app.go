@@ -33,6 +33,7 @@ func commands() []command {
 		{"export", "write a cluster's data to a file", runExport},
 		{"import", "create a cluster from a file that export wrote", runImport},
 		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
+		{"encrypt-values", "encrypt stored KV values, error texts and trace data with the active key", runEncryptValues},
 		{"discard-unreadable", "list or discard the data whose encryption key is lost", runDiscard},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
 		{"probe", "check that the gateway or broker with these settings is ready", runProbe},

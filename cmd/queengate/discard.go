@@ -7,18 +7,14 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
-	"path/filepath"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/controlplane/secrets"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/embedpg"
 )
 
 // discarding is a run of `queengate discard-unreadable`.
@@ -46,20 +42,11 @@ func runDiscard(ctx context.Context, in *invocation) (ended error) {
 	if !messages && !storedSecrets {
 		return usageError{errors.New("want --messages, --secrets or both")}
 	}
-	if namesFolderOfUp(d.config) {
-		if d.dir, err = datadir.Open(d.config.Data); err != nil {
-			return err
-		}
-		defer d.dir.Close()
+	var closeFolder func() error
+	if d.dir, closeFolder, err = openFolderOfUp(ctx, d.config); err != nil {
+		return err
 	}
-	if d.dir != nil && d.config.Postgres.DSN == "" {
-		server := embedpg.New(slog.New(slog.DiscardHandler), d.dir)
-		if err := server.Start(ctx); err != nil {
-			return err
-		}
-		defer func() { ended = errors.Join(ended, server.Stop()) }()
-		d.config.Postgres.DSN = conf.Secret(server.DSN())
-	}
+	defer func() { ended = errors.Join(ended, closeFolder()) }()
 	if messages {
 		if err := d.discardMessages(ctx); err != nil {
 			return err
@@ -81,42 +68,13 @@ func runDiscard(ctx context.Context, in *invocation) (ended error) {
 	return nil
 }
 
-// namesFolderOfUp tells the data folder of `up` from that of a gateway, even after an incomplete restore.
-func namesFolderOfUp(c *config.Config) bool {
-	if c.Data == "" || c.Gateway.CellKey != "" {
-		return false
-	}
-	for _, name := range []string{credentialsFile, "postgres", "keys"} {
-		if _, err := os.Stat(filepath.Join(c.Data, name)); err == nil {
-			return true
-		}
-	}
-	return false
-}
-
 func (d *discarding) discardMessages(ctx context.Context) error {
 	c := d.config
-	if d.dir != nil {
-		if err := loadEncryptionKey(d.dir, &c.Broker); err != nil {
-			return err
-		}
-	} else if c.Broker.EncryptionKey == "" { // these may be a gateway's settings, for which every message is unreadable
-		return usageError{errors.New("broker.encryption_key is missing: run this with a broker's settings and its new key, or with --data")}
-	}
-	keys, err := c.Broker.Keyring()
+	queues, keys, err := openQueuesWithKeys(ctx, c, d.dir, "queengate-discard")
 	if err != nil {
-		return usageError{err}
-	}
-	at := c.QueueDatabase()
-	at.AppName = "queengate-discard"
-	queues, err := cell.OpenDatabase(ctx, at, d.dir != nil)
-	if err != nil {
-		return fmt.Errorf("postgres.dsn: %w", err)
+		return err
 	}
 	defer queues.Close()
-	if err := queues.Prepare(ctx); err != nil {
-		return fmt.Errorf("postgres.dsn: %w", err)
-	}
 	if err := d.requireStopped(ctx, queues.Pool, "queengate-broker", "queengate-engine"); err != nil {
 		return err
 	}
@@ -128,6 +86,14 @@ func (d *discarding) discardMessages(ctx context.Context) error {
 		d.found = true
 		fmt.Fprintf(d.out, "queue %q of %s: %d messages, %d dead letters, %d timers, %d stream states\n",
 			u.Queue, u.Tenant, u.Messages, u.DeadLetters, u.Timers, u.StreamStates)
+	}
+	values, err := cell.FindUnreadableValues(ctx, queues.Pool, keys, d.confirmed)
+	if err != nil {
+		return err
+	}
+	for _, counts := range values {
+		d.found = true
+		fmt.Fprintf(d.out, "cluster %s: %d KV values, error texts and trace events\n", counts.Tenant, counts.Selected)
 	}
 	if d.confirmed && c.Broker.EncryptionKey == "" {
 		return createEncryptionKey(d.dir)
@@ -178,11 +144,9 @@ func (d *discarding) requireStopped(ctx context.Context, pool *pgxpool.Pool, app
 	if !d.confirmed {
 		return nil
 	}
-	const query = `SELECT coalesce(string_agg(DISTINCT concat_ws(' at ', application_name, host(client_addr)), ', '), '')
-		FROM pg_stat_activity WHERE datname = current_database() AND application_name = ANY ($1)`
-	var connected string
-	if err := pool.QueryRow(ctx, query, applications).Scan(&connected); err != nil {
-		return fmt.Errorf("look for running servers: %w", err)
+	connected, err := connectedServers(ctx, pool, applications...)
+	if err != nil {
+		return err
 	}
 	if connected != "" {
 		return fmt.Errorf("running servers may have the missing key: %s; copy their keys, or stop them to discard the data", connected)

@@ -73,6 +73,26 @@ func FindUnreadable(ctx context.Context, pool *pgxpool.Pool, keys *seal.Ring, di
 	return slices.DeleteFunc(found, func(u Unreadable) bool { return u == Unreadable{Tenant: u.Tenant, Queue: u.Queue} }), nil
 }
 
+// discardedError replaces an error text whose key is lost.
+const discardedError = "(the encryption key of this error was lost)"
+
+// FindUnreadableValues counts the KV values, error texts and trace data whose key is not in keys. With discard it also deletes such KV
+// values, and replaces the others by a notice.
+func FindUnreadableValues(ctx context.Context, pool *pgxpool.Pool, keys *seal.Ring, discard bool) ([]ValueCounts, error) {
+	known := keys.IDs()
+	return rewriteValues(ctx, pool, discard, func(v *storedValue) ([]byte, bool, error) {
+		id, sealed := v.Key()
+		lost := sealed && !slices.Contains(known, id)
+		switch v.source {
+		case sourceKV:
+			return nil, lost, nil
+		case sourceTraces:
+			return []byte(discardedPayload), lost, nil
+		}
+		return []byte(discardedError), lost, nil
+	})
+}
+
 type keyScan struct {
 	pool    *pgxpool.Pool
 	keys    []seal.KeyID

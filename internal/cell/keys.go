@@ -61,10 +61,37 @@ func CheckKeys(ctx context.Context, pool *pgxpool.Pool, keys *seal.Ring) error {
 		}
 		missing = append(missing, used...)
 	}
+	used, err := sampleValueKeys(ctx, pool)
+	if err != nil {
+		return fmt.Errorf("read encrypted values: %w", err)
+	}
+	if slices.ContainsFunc(used, func(id seal.KeyID) bool { return slices.Contains(keys.IDs(), id) }) {
+		return nil
+	}
+	missing = append(missing, used...)
 	if len(missing) > 0 {
 		return fmt.Errorf("%w, which need the key with the id %s", ErrNoKeyFits, missing[0])
 	}
 	return nil
+}
+
+// sampleValuesSQL returns some values of some tenants. Their first 100 bytes name the key.
+const sampleValuesSQL = `SELECT coalesce(v.name, ''), substring(v.value FOR 100)
+FROM (SELECT tenant_id FROM queen.tenants WHERE encrypts LIMIT 100) t
+CROSS JOIN LATERAL (SELECT * FROM queen.stored_values(t.tenant_id) LIMIT 1000) v`
+
+// sampleValueKeys returns the key ids of some KV values, error texts and trace data.
+func sampleValueKeys(ctx context.Context, pool *pgxpool.Pool) (used []seal.KeyID, err error) {
+	var name, stored []byte
+	rows, _ := pg.Wrap(pool).Query(ctx, sampleValuesSQL) // ForEachRow reports the error
+	_, err = pgx.ForEachRow(rows, []any{&name, &stored}, func() error {
+		v := seal.Value{KVName: string(name), Stored: stored}
+		if id, ok := v.Key(); ok {
+			used = append(used, id)
+		}
+		return nil
+	})
+	return used, err
 }
 
 // sampleKeys returns the key ids of some of a partition's payloads.
@@ -104,9 +131,9 @@ func framesOf(blob []byte) (frames []segment.Frame) {
 	return frames
 }
 
-// UsesEncryption reports whether a queue is encrypted, or may hold payloads from when it was. It may read all partitions.
+// UsesEncryption reports whether a tenant encrypts, or may hold payloads from when it did. It may read all partitions.
 func UsesEncryption(ctx context.Context, pool *pgxpool.Pool) (used bool, err error) {
-	const query = `SELECT EXISTS (SELECT FROM queen.queues WHERE encryption_enabled) OR EXISTS (SELECT FROM queen.log_partitions WHERE sealed)`
+	const query = `SELECT EXISTS (SELECT FROM queen.tenants WHERE encrypts) OR EXISTS (SELECT FROM queen.log_partitions WHERE sealed)`
 	err = pg.Wrap(pool).QueryRow(ctx, query).Scan(&used)
 	return used, err
 }

@@ -651,6 +651,7 @@ CREATE TABLE queen.queues (
 CREATE INDEX queues_retained ON queen.queues USING btree (id) WHERE (retention_enabled OR (max_wait_time_seconds > 0));
 CREATE INDEX queues_scope ON queen.queues USING btree (tenant_id, namespace, task);
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.queues FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
+CREATE TRIGGER note_encryption AFTER INSERT OR UPDATE OF encryption_enabled ON queen.queues FOR EACH ROW WHEN (new.encryption_enabled) EXECUTE FUNCTION queen.note_encryption();
 CREATE TRIGGER schedule_trim AFTER INSERT OR UPDATE OF retention_enabled, retention_seconds, completed_retention_seconds, max_wait_time_seconds, dedup_window_seconds, retention_sink_hold, retention_sink_hold_max_seconds ON queen.queues FOR EACH ROW EXECUTE FUNCTION queen.schedule_trim();
 
 CREATE TABLE queen.redrives (
@@ -826,6 +827,8 @@ CREATE TABLE queen.tenants (
     created_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
     epoch_ids integer[],
     epoch_starts timestamp with time zone[],
+    encrypts boolean NOT NULL DEFAULT false,
+    kv_sealed boolean NOT NULL DEFAULT false,
     PRIMARY KEY (tenant_id)
 );
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.tenants FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
@@ -975,8 +978,12 @@ DECLARE
     v_bytes bytea;
     v_start integer;
     v_end   integer := 0;
+    v_parts integer;
 BEGIN
-    IF octet_length(p_text) <= p_length OR getdatabaseencoding() <> 'SQL_ASCII' THEN
+    IF queen.is_sealed_text(p_text) THEN
+        v_parts := (p_length + 255) / 256;
+        RETURN left(array_to_string((string_to_array(p_text, ','))[:v_parts], ','), 1500 * v_parts);
+    ELSIF octet_length(p_text) <= p_length OR getdatabaseencoding() <> 'SQL_ASCII' THEN
         RETURN left(p_text, p_length);
     END IF;
     v_bytes := convert_to(left(p_text, 4 * p_length), 'SQL_ASCII');
@@ -1028,6 +1035,21 @@ AS $function$
 BEGIN
     PERFORM pg_advisory_xact_lock_shared(queen.fence_lock(p_tenant));
     RETURN EXISTS (SELECT FROM queen.fences f WHERE f.tenant = p_tenant AND f.state NOT IN ('active', 'copying', 'paused'));
+END $function$;
+
+CREATE OR REPLACE FUNCTION queen.is_sealed_text(p_text text)
+ RETURNS boolean
+ LANGUAGE sql
+ IMMUTABLE
+AS $function$ SELECT starts_with(p_text, E'\x03encrypted:') $function$;
+
+CREATE OR REPLACE FUNCTION queen.note_encryption()
+ RETURNS trigger
+ LANGUAGE plpgsql
+AS $function$
+BEGIN
+    UPDATE queen.tenants t SET encrypts = true WHERE t.tenant_id = NEW.tenant_id AND NOT t.encrypts;
+    RETURN NULL;
 END $function$;
 
 CREATE OR REPLACE FUNCTION queen.schedule_trim()

@@ -79,7 +79,11 @@ var mayImport = map[string][]string{
 	"proxy/auth":               {"proxy/internal/restrict", "plans", "wire", "internal/bearer", "internal/fair", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/netconn", "internal/fair", "internal/findings", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing", "internal/kafkawire"},
-	"broker/store":             {"internal/parse", "broker/internal/idlepoll", "broker/internal/dbwork", "broker/internal/dedup", "broker/internal/jobid", "broker/internal/joblist", "broker/internal/lease", "broker/segment", "wire", "internal/movewire", "internal/pg", "broker/internal/kafka/coordinator", "internal/kafkawire", "internal/fair"},
+	"broker/store": {
+		"internal/parse", "broker/internal/idlepoll", "broker/internal/dbwork", "broker/internal/dedup", "broker/internal/jobid",
+		"broker/internal/joblist", "broker/internal/lease", "broker/seal", "broker/segment", "wire", "internal/movewire", "internal/pg",
+		"broker/internal/kafka/coordinator", "internal/kafkawire", "internal/fair",
+	},
 	"broker/groupcommit": {
 		"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/lanes", "broker/store", "broker/segment",
 		"wire", "internal/fair", "internal/kafkawire", "internal/pg", "internal/tracing",
@@ -116,6 +120,7 @@ var mayImport = map[string][]string{
 	"broker/internal/dbwork":    {"internal/fair", "internal/pg"},
 	"broker/internal/httpapi": {
 		"broker/internal/dbwork", "broker/internal/authn", "internal/fair", "internal/httpkit", "internal/netconn", "internal/tracing", "wire",
+		"broker/seal",
 	},
 	"broker/internal/cache": {"broker/park", "broker/segment", "broker/store", "internal/small", "internal/fair"},
 	"broker/internal/batch": {
@@ -151,7 +156,7 @@ var mayImport = map[string][]string{
 		"internal/fair", "internal/httpkit", "internal/pg", "wire",
 	},
 	"broker/internal/stats": {
-		"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/segment",
+		"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/seal", "broker/segment",
 		"broker/store", "internal/httpkit", "wire",
 	},
 	"broker/internal/dlq": {

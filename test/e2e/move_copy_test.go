@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -19,6 +20,16 @@ func testImportAsCopy(t *testing.T, s *twoCells) {
 		}
 	}
 	stream(c).post(200, "cycle", setState("confidential")).has(`{"success":true}`)
+	for _, unordered := range []bool{false, true} {
+		queue := fmt.Sprint("failing-", unordered)
+		c.api.want(200, "POST /api/v1/configure", m{"queue": queue, "options": m{"unordered": unordered}})
+		c.push(t, items(queue, "p", "f", 2))
+		for _, status := range []string{"dlq", "failed"} {
+			ack := ackOf(c.pop(t, queue, "batch=1&wait=true&consumerGroup=g&subscriptionMode=all").Messages[0], status)
+			ack["error"] = status + strings.Repeat(" confidential", 30)
+			c.ack(t, []m{ack}, "g")
+		}
+	}
 	file, name := filepath.Join(t.TempDir(), "cluster.qgx"), uniqueSlug()
 	s.command("export", "--cluster", c.slug, "--file", file, "--cell", "second").shows(t, 1, "cell second has no data")
 	s.command("export", "--cluster", c.slug, "--file", file, "--max-pause", "2m").shows(t, 0)
@@ -55,6 +66,11 @@ func testImportAsCopy(t *testing.T, s *twoCells) {
 	copied.api.get("/api/v1/dlq?queue=secret").shows(t, 200, `{"n":0}`)
 	copied.api.get("/api/v1/timers/secret/later").shows(t, 200, "eyJjYXJ0Ijo0Mn0=")
 	copied.api.get("/api/v1/kv/carts/ann").has(`{"value":{"items":2}}`)
+	copied.api.get("/api/v1/traces/by-name/audit?limit=1").shows(t, 200, `{"step":1}`)
+	for _, queue := range []string{"failing-false", "failing-true"} {
+		copied.api.get("/api/v1/dlq?queue="+queue).shows(t, 200, "dlq confidential")
+		copied.api.get("/api/v1/jobs?consumerGroup=g&state=retrying&queue="+queue).shows(t, 200, "failed confidential")
+	}
 	stream(copied).post(200, "state/get", m{"keys": []string{"k"}}).shows(t, 200, "confidential")
 	copied.wantKafkaState()
 	c.api.want(404, "GET /api/v1/messages/"+first.PartitionID+"/s-0", nil)

@@ -38,6 +38,24 @@ func TestReleasedBrokersLoseNothingInATarget(t *testing.T) {
 	wantReadable(neighbour.api, "c", "finished")
 }
 
+func TestAReleasedBrokerRefusesEncryptedKVValues(t *testing.T) {
+	rel := lastRelease(t)
+	s := startTwoCells(t)
+	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
+	encrypting, plain := s.newMovable(t), s.newMovable(t)
+	encrypting.api.want(200, "POST /api/v1/configure", m{"queue": "q", "options": m{"encryptionEnabled": true}})
+	for _, c := range []*movable{encrypting, plain} {
+		c.api.want(200, "PUT /api/v1/kv/n/k", m{"value": 7, "forever": true})
+	}
+	url, _ := s.startBrokerOf(t, rel.server(), "local", s.dsn["local"], movePayloadKey)
+	plain.atBroker(url).get("/api/v1/kv/n/k").has(`{"value":7}`)
+	old := encrypting.atBroker(url)
+	old.want(500, "GET /api/v1/kv/n/k", nil)
+	old.want(500, "POST /api/v1/resources/kv/list", m{"namespace": "n"})
+	old.want(500, "POST /api/v1/kv", []m{{"op": "incr", "ns": "n", "key": "k", "delta": 1, "forever": true}})
+	encrypting.api.get("/api/v1/kv/n/k").has(`{"value":7}`)
+}
+
 // The cell "second" is the target and then the source.
 func TestMovesWithReleasedBrokers(t *testing.T) {
 	rel := lastRelease(t)

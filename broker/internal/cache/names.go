@@ -28,6 +28,7 @@ type Names struct {
 	partitions int
 	expiredAll int64               // the version at which all entries last expired
 	expired    map[uuid.UUID]int64 // the same for the tenants whose entries have expired since
+	sealing    map[uuid.UUID]sealingEntry
 }
 
 type queueKey struct {
@@ -76,7 +77,7 @@ const (
 
 // NewNames returns an empty cache.
 func NewNames() *Names {
-	return &Names{queues: map[queueKey]*queueEntry{}, expired: map[uuid.UUID]int64{}}
+	return &Names{queues: map[queueKey]*queueEntry{}, expired: map[uuid.UUID]int64{}, sealing: map[uuid.UUID]sealingEntry{}}
 }
 
 // Version returns the version for Put and ChangedSince. Call it before reading the database, so that a change during the
@@ -276,6 +277,7 @@ func (n *Names) Put(version int64, ps []store.Partition) {
 func (n *Names) Forget(tenant uuid.UUID, queue string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	delete(n.sealing, tenant) // the queue may have become the tenant's first encrypted one
 	k := queueKey{tenant, queue}
 	if known := n.queues[k]; known != nil {
 		n.partitions -= known.partitions.Len() + 1

@@ -2,7 +2,6 @@ package dlq
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -66,7 +65,7 @@ func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
 	for i := range raw {
 		r := &raw[i]
 		letters += r.Count
-		text := controls.ReplaceAllString(signatureOf(r.Error), " ")
+		text := store.SignatureOf(r.Error)
 		k := byText[text]
 		if k == nil {
 			k = &signature{Text: text, Sample: r.Error, SampleID: r.Newest, First: httpapi.Millis(r.First), Last: httpapi.Millis(r.Last)}
@@ -91,36 +90,4 @@ func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), time.Time(b.Last).Compare(time.Time(a.Last)), strings.Compare(a.Text, b.Text))
 	})
 	return kinds, letters
-}
-
-// codeMark precedes a status code while the other numbers are replaced.
-const codeMark = "\x02"
-
-var (
-	hexWords = regexp.MustCompile(`\b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b|\b0x[0-9a-fA-F]+\b|\b[0-9a-fA-F]{16,}\b|\x02`)
-	// A status code is recognized by the words around it, never by its value. Otherwise the signature of other values would
-	// equal the code's signature in earlier releases, which filters still accept, and would select its dead letters too.
-	labelledCodes = regexp.MustCompile(`(?i)\b((?:https?(?:/[0-9.]{1,3}| ?error)?|(?:http_?)?status|(?:status|error|exit|response)?_?code|errno|sqlstate)[ :="'#(]{0,4})([0-9]+)\b` +
-		`|\b((?:returned|responded(?: with)?) )([0-9]+(?:$|[:;)]))`)
-	codesWithReason = regexp.MustCompile(`(?i)\b([0-9]+:? \(?(?:bad request|unauthorized|payment required|forbidden|not found|method not allowed|` +
-		`request timeout|conflict|gone|unprocessable|too many requests|client error|(?:internal )?server error|not implemented|bad gateway|` +
-		`service unavailable|gateway time-?out))\b`)
-	longCodes = regexp.MustCompile(`\x02+[0-9]{6,}`)
-	numbers   = regexp.MustCompile(`\x02*[0-9]+`)
-	controls  = regexp.MustCompile(`[\x01-\x1f\x7f]`) // a gateway refuses them in the query that selects a signature
-)
-
-// signatureOf replaces what differs between failures of one kind: ids, and numbers other than status codes. Filters use
-// queen.error_signature_with_codes, which must agree with it.
-func signatureOf(text string) string {
-	text = hexWords.ReplaceAllString(text, "<id>")
-	text = labelledCodes.ReplaceAllString(text, "${1}${3}"+codeMark+"${2}${4}")
-	text = codesWithReason.ReplaceAllString(text, codeMark+"${1}")
-	text = longCodes.ReplaceAllString(text, "<id>")
-	return numbers.ReplaceAllStringFunc(text, func(number string) string {
-		if strings.HasPrefix(number, codeMark) {
-			return strings.TrimLeft(number, codeMark)
-		}
-		return "<n>"
-	})
 }

@@ -8,16 +8,20 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
-// Resources are what the requests of one broker compete for.
+// Resources are what the requests of one broker share.
 type Resources struct {
 	Responses *ResponseBudget
 	Requests  *fair.Scheduler[uuid.UUID] // handlers that run at once
 	Database  context.Context            // from dbwork.Connections.Attach
+
+	Keys        *seal.Ring                           // of error texts and trace data
+	SealsValues func(tenant uuid.UUID) (bool, error) // whether new ones are encrypted
 }
 
 // DBTimeout limits how long a statement waits for a connection, and the total time of a read.

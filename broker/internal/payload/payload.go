@@ -5,7 +5,6 @@ package payload
 import (
 	"bytes"
 	"errors"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,10 +26,13 @@ type Cipher struct {
 
 // NewCipher registers the cipher's counters on reg. Both keys and reg may be nil.
 func NewCipher(keys *seal.Ring, reg prometheus.Registerer) *Cipher {
-	c := &Cipher{keys: keys, decrypted: map[seal.KeyID]prometheus.Counter{}, failed: map[wire.Code]prometheus.Counter{}}
+	c := &Cipher{decrypted: map[seal.KeyID]prometheus.Counter{}, failed: map[wire.Code]prometheus.Counter{}}
+	c.keys = seal.Observed(keys, c.countOpened)
 	c.encrypted = metric.Counter(reg, "queengate_broker_sealed_total", "Payloads that were encrypted to be stored.")
-	decrypted := metric.CounterVec(reg, "queengate_broker_opened_total", "Payloads that were decrypted, by the id of their key.", "key")
-	failed := metric.CounterVec(reg, "queengate_broker_unopened_total", "Payloads that could not be decrypted: missing key or corrupt data.", "reason")
+	decrypted := metric.CounterVec(reg, "queengate_broker_opened_total",
+		"Payloads and values that were decrypted, by the id of their key.", "key")
+	failed := metric.CounterVec(reg, "queengate_broker_unopened_total",
+		"Payloads and values that could not be decrypted: missing key or corrupt data.", "reason")
 	for _, id := range keys.IDs() {
 		c.decrypted[id] = decrypted.WithLabelValues(id.String())
 	}
@@ -40,15 +42,19 @@ func NewCipher(keys *seal.Ring, reg prometheus.Registerer) *Cipher {
 	return c
 }
 
-// keyRetry is the Retry-After for a missing key: another broker may have it, or an operator may add it.
-const keyRetry = 5 * time.Second
-
-// KeyMissing wraps cause in a retryable wire.EncryptionKeyMissing error.
-func KeyMissing(cause error) *wire.Error {
-	e := wire.Wrap(wire.EncryptionKeyMissing, cause)
-	e.RetryAfter = keyRetry
-	return e
+func (c *Cipher) countOpened(id seal.KeyID, err error) {
+	switch {
+	case err == nil:
+		c.decrypted[id].Inc()
+	case errors.Is(err, seal.ErrKey):
+		c.failed[wire.EncryptionKeyMissing].Inc()
+	default:
+		c.failed[wire.MessageCorrupt].Inc()
+	}
 }
+
+// Keys returns the keys for values other than payloads. What they decrypt is counted too.
+func (c *Cipher) Keys() *seal.Ring { return c.keys }
 
 // Seal returns frames as the partition stores them: the frames themselves, or copies with sealed payloads when its
 // queue is encrypted. Error: wire.EncryptionKeyMissing.
@@ -72,7 +78,7 @@ func (c *Cipher) SealAll(to *store.Partition, frames []segment.Frame) ([]segment
 		start := len(room)
 		var err error
 		if room, err = c.keys.Seal(room, &at, frames[i].TransactionID, frames[i].Payload); err != nil {
-			return nil, KeyMissing(err)
+			return nil, store.KeyError(err)
 		}
 		out[i] = frames[i]
 		out[i].Payload, out[i].Encrypted, out[i].Added = room[start:len(room):len(room)], true, seal.Overhead
@@ -107,17 +113,13 @@ func (c *Cipher) OpenDeadLetter(tenant uuid.UUID, l *store.Letter) ([]byte, erro
 func (c *Cipher) Decrypt(at *seal.Place, transactionID string, envelope []byte) ([]byte, error) {
 	payload, err := c.keys.Open(nil, at, transactionID, envelope)
 	if err == nil {
-		id, _ := seal.KeyOf(envelope)
-		c.decrypted[id].Inc()
 		return payload, nil
 	}
-	e := wire.Wrap(wire.MessageCorrupt, err)
+	e := store.KeyError(err)
 	if errors.Is(err, seal.ErrKey) {
 		id, _ := seal.KeyOf(envelope)
-		e = KeyMissing(err)
 		e.Detail = "the message is encrypted with the key " + id.String() + ", which this broker does not have"
 	}
-	c.failed[e.Code].Inc()
 	return nil, e
 }
 

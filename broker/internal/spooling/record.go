@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/hint"
-	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
 )
@@ -120,7 +119,7 @@ func (s *Spool) Encrypt(r *Record) error {
 	at := r.place()
 	sealed, err := s.deps.Keys.Seal(nil, &at, r.TransactionID, r.Payload)
 	if err != nil {
-		return payload.KeyMissing(err)
+		return store.KeyError(err)
 	}
 	r.Payload, r.Sealed = sealed, true
 	return nil

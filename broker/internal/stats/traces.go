@@ -2,11 +2,13 @@ package stats
 
 import (
 	"encoding/json"
+	"errors"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
@@ -26,6 +28,12 @@ func (api *API) addTrace(x *httpapi.Exchange) error {
 	t := store.Trace{
 		ID: httpkit.NewUUID(), Partition: partition, TransactionID: req.TransactionID, Hash: segment.HashID(req.TransactionID),
 		Group: req.Group, Event: req.EventType, Worker: api.BrokerID.String(), Data: req.Data, Names: req.Names,
+	}
+	t.Data, err = x.StoredData(t.Data)
+	if errors.Is(err, seal.ErrNoKey) {
+		return store.KeyError(err)
+	} else if err != nil {
+		return err
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
@@ -62,12 +70,16 @@ type namedTraceRow struct {
 }
 
 // rowOf converts an event. Its data may quote the message, so it is withheld whenever payloads are.
-func rowOf(t *store.Trace, withhold bool) traceRow {
-	row := traceRow{ID: t.ID, EventType: t.Event, Data: t.Data, Group: t.Group, Worker: t.Worker, CreatedAt: httpapi.Millis(t.Created), Names: t.Names}
-	if withhold {
-		row.Data, row.Withheld = nil, true
+func rowOf(x *httpapi.Exchange, t *store.Trace) (row traceRow, err error) {
+	row = traceRow{ID: t.ID, EventType: t.Event, Group: t.Group, Worker: t.Worker, CreatedAt: httpapi.Millis(t.Created), Names: t.Names}
+	if x.Caller.WithholdPayloads {
+		row.Withheld = true
+		return row, nil
 	}
-	return row
+	if row.Data, err = x.OpenData(t.Data); err != nil {
+		return row, store.KeyError(err)
+	}
+	return row, nil
 }
 
 // tracesOfMessage returns the events of a message, oldest first; an unknown message has none.
@@ -84,7 +96,11 @@ func (api *API) tracesOfMessage(x *httpapi.Exchange) error {
 			return err
 		}
 		for i := range found {
-			rows = append(rows, rowOf(&found[i], x.Caller.WithholdPayloads))
+			row, err := rowOf(x, &found[i])
+			if err != nil {
+				return err
+			}
+			rows = append(rows, row)
 		}
 	}
 	return x.JSON(struct {
@@ -113,7 +129,11 @@ func (api *API) tracesByName(x *httpapi.Exchange) error {
 	rows := make([]namedTraceRow, len(found))
 	for i := range found {
 		t := &found[i]
-		rows[i] = namedTraceRow{rowOf(t, x.Caller.WithholdPayloads), t.TransactionID, t.Partition, t.Queue, t.PartitionName, nil}
+		row, err := rowOf(x, t)
+		if err != nil {
+			return err
+		}
+		rows[i] = namedTraceRow{row, t.TransactionID, t.Partition, t.Queue, t.PartitionName, nil}
 	}
 	return x.JSON(struct {
 		Traces     []namedTraceRow    `json:"traces"`

@@ -66,6 +66,9 @@ func (r *Rewriter) Rewrite(c *movewire.Chunk, reencrypt func([]movewire.Envelope
 	case c.Table == "redrives": // a running one would empty the copy's dead letters, and an unbilled one would be charged twice
 		return false, nil
 	case c.Encoding == movewire.EncodingColumns:
+		if err := reencryptColumnTexts(c, reencrypt); err != nil {
+			return false, err
+		}
 		return true, r.rewriteColumns(c)
 	}
 	if err := r.rewriteDeletes(c); err != nil {
@@ -138,6 +141,9 @@ func (r *Rewriter) rewriteRows(c *movewire.Chunk, reencrypt func([]movewire.Enve
 		return errMalformed(c)
 	}
 	if err := r.reencryptRows(rows, reencrypt); err != nil {
+		return err
+	}
+	if err := reencryptRowTexts(c, rows, reencrypt); err != nil {
 		return err
 	}
 	data := append(make([]byte, 0, len(c.Data)), movewire.CopyHeader...)

@@ -54,6 +54,11 @@ func (r *Rewriter) reencryptRows(rows []row, reencrypt func([]movewire.Envelope)
 			add(string(row.bytes("queue")), partition, row.bytes("txn"), nil, row.bytes("payload"))
 		case "log_dlq":
 			add(string(row.bytes("queue")), partition, row.bytes("transaction_id"), nil, row.bytes("payload"))
+		case "kv":
+			if value := row.bytes("value"); seal.Is(value) {
+				name := string(row.bytes("namespace")) + "/" + string(row.bytes("key"))
+				envelopes = append(envelopes, movewire.Envelope{ID: []byte(seal.KVID(name)), Data: value})
+			}
 		case "stream_state":
 			partition = r.byUID[row.uuid("partition_uid")]
 			query, key := row.uuid("query_id"), row.bytes("key")

@@ -30,6 +30,10 @@ var payloads = []struct{ what, query string }{
 		FROM ` + partitions + ` JOIN queen.stream_state s ON s.partition_uid = p.uid`},
 }
 
+// valuesSQL returns the encrypted values besides payloads, with their table in the place of a queue.
+const valuesSQL = `SELECT t.tenant_id, v.source, coalesce(v.name, ''), v.value
+FROM queen.tenants t CROSS JOIN LATERAL queen.stored_values(t.tenant_id) v WHERE t.encrypts`
+
 // checkMessages decodes and decrypts everything that a cell could deliver.
 func checkMessages(ctx context.Context, r *report, subject string, db *pgxpool.Pool, keys *seal.Ring) {
 	var (
@@ -83,4 +87,10 @@ func checkMessages(ctx context.Context, r *report, subject string, db *pgxpool.P
 			}
 		})
 	}
+	scan("KV values, error texts and trace events of encrypting clusters", valuesSQL, []any{&id, &data}, func() {
+		t.read++
+		if _, err := seal.OpenValue(keys, &seal.Value{Tenant: at.Tenant, KVName: string(id), Stored: data}); err != nil {
+			t.fail(1, fmt.Sprintf("in table %s of %s", at.Queue, at.Tenant), err)
+		}
+	})
 }

@@ -1,4 +1,4 @@
--- A broker runs key-value operations in one transaction: kv_lock, kv_read, its own evaluation, kv_write
+-- A broker runs key-value operations in one transaction: kv_begin, kv_read, its own evaluation, kv_write
 -- (docs/design/side-stores.md). Advisory locks protect the rows, and also keys that do not exist yet.
 -- Lock order: the tenant's KV lock, key locks ascending, everything outside KV, the usage row.
 -- Sequential scans are off because a plan made while the table was empty stays in use while it grows.
@@ -6,11 +6,12 @@
 CREATE OR REPLACE FUNCTION queen.kv_tenant_lock(p_tenant uuid) RETURNS bigint
 LANGUAGE sql IMMUTABLE AS $$ SELECT uuid_hash_extended(p_tenant, 26) $$;
 
--- kv_lock locks the key hashes p_locks, or all keys of the tenant if that is NULL. It then returns the time, the tenant's
--- state, and p_versions ascending versions above any that the locked keys ever had.
-CREATE OR REPLACE FUNCTION queen.kv_lock(
+-- kv_begin locks the key hashes p_locks, or all keys of the tenant if that is NULL. It then returns the time, the tenant's
+-- state, and p_versions ascending versions above any that the locked keys ever had. sealing is 'no' if new values stay plaintext,
+-- 'first' if the caller must set tenants.kv_sealed with the values that it encrypts, and otherwise 'yes'.
+CREATE OR REPLACE FUNCTION queen.kv_begin(
     p_tenant uuid, p_locks bigint[], p_versions integer,
-    OUT locked_at timestamptz, OUT closed boolean, OUT used_keys bigint, OUT used_bytes bigint, OUT versions bigint[])
+    OUT locked_at timestamptz, OUT closed boolean, OUT used_keys bigint, OUT used_bytes bigint, OUT versions bigint[], OUT sealing text)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
 BEGIN
     IF p_locks IS NULL THEN
@@ -21,10 +22,19 @@ BEGIN
     END IF;
     SELECT clock_timestamp(), EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant),
            coalesce(sum(u.keys), 0), coalesce(sum(u.bytes), 0),
-           ARRAY(SELECT nextval('queen.kv_version') + coalesce(max(u.version_offset), 0) FROM generate_series(1, p_versions))
-    INTO locked_at, closed, used_keys, used_bytes, versions
+           ARRAY(SELECT nextval('queen.kv_version') + coalesce(max(u.version_offset), 0) FROM generate_series(1, p_versions)),
+           coalesce((SELECT CASE WHEN t.kv_sealed THEN 'yes' WHEN queen.seals_values(p_tenant) THEN 'first' END
+                       FROM queen.tenants t WHERE t.tenant_id = p_tenant AND t.encrypts), 'no')
+    INTO locked_at, closed, used_keys, used_bytes, versions, sealing
     FROM queen.kv_usage u WHERE u.tenant_id = p_tenant;
 END
+$$;
+
+-- kv_size returns what a row counts against the plan, which leaves out the 49 bytes that encryption adds.
+CREATE OR REPLACE FUNCTION queen.kv_size(k queen.kv) RETURNS integer
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT octet_length(k.namespace) + octet_length(k.key) + octet_length(k.value)
+         - CASE WHEN octet_length(k.value) >= 49 AND substring(k.value FOR 1) = '\x01' THEN 49 ELSE 0 END
 $$;
 
 -- kv_read returns the stored rows among the keys, expired or not. A value longer than its p_value_bytes is NULL.
@@ -97,7 +107,7 @@ $$;
 -- bytes, and p_growth the most bytes that the call can add.
 --
 -- It returns a row per key written and leaves the others to the broker: counters that are not integers of up to 18 digits,
--- and all keys if the tenant is closed or could reach a limit.
+-- and all keys if the tenant is closed, encrypts its values or could reach a limit.
 CREATE OR REPLACE FUNCTION queen.kv_apply(
     p_tenant uuid, p_locks bigint[], p_namespaces text[], p_keys bytea[], p_values bytea[], p_deltas bigint[], p_ttls bigint[],
     p_growth bigint, p_limits bigint[])
@@ -107,13 +117,14 @@ LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = o
 DECLARE
     -- One lock is cheaper than many, if nobody else is using the tenant's keys.
     v_alone boolean := CASE WHEN cardinality(p_locks) >= 16 THEN pg_try_advisory_xact_lock(queen.kv_tenant_lock(p_tenant)) END;
-    v_state record := queen.kv_lock(p_tenant, CASE WHEN v_alone THEN NULL ELSE nullif(p_locks, '{}') END, 0);
+    v_state record := queen.kv_begin(p_tenant, CASE WHEN v_alone THEN NULL ELSE nullif(p_locks, '{}') END, 0);
     v_now   timestamptz := v_state.locked_at;
     v_shift bigint := (SELECT coalesce(max(u.version_offset), 0) FROM queen.kv_usage u WHERE u.tenant_id = p_tenant);
     v_keys  bigint;
     v_bytes bigint;
 BEGIN
-    IF v_state.closed OR v_state.used_keys + cardinality(p_keys) > p_limits[1] OR v_state.used_bytes + p_growth > p_limits[2] THEN
+    IF v_state.closed OR v_state.sealing <> 'no'
+       OR v_state.used_keys + cardinality(p_keys) > p_limits[1] OR v_state.used_bytes + p_growth > p_limits[2] THEN
         RETURN;
     END IF;
     updated_at := v_now;

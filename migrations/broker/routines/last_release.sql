@@ -1,8 +1,23 @@
 -- Routines that only brokers of 0.11.0 call. They keep their result types, because changing one takes a DROP, which fails the calls
 -- in progress. `overdue` is always NULL.
 
+-- Such a broker calls this every minute. See seals_values.
 CREATE OR REPLACE FUNCTION queen.mark_broker_features(p_broker uuid) RETURNS void
-LANGUAGE sql AS $$ SELECT $$;
+LANGUAGE sql AS $$
+    INSERT INTO queen.system_state (key, value) VALUES ('old_broker', '{}') ON CONFLICT (key) DO UPDATE SET updated_at = excluded.updated_at
+$$;
+
+-- Every KV read of such a broker starts here. It would return an encrypted value as it is stored.
+CREATE OR REPLACE FUNCTION queen.kv_lock(
+    p_tenant uuid, p_locks bigint[], p_versions integer,
+    OUT locked_at timestamptz, OUT closed boolean, OUT used_keys bigint, OUT used_bytes bigint, OUT versions bigint[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT * INTO locked_at, closed, used_keys, used_bytes, versions FROM queen.kv_begin(p_tenant, p_locks, p_versions);
+    IF EXISTS (SELECT FROM queen.tenants t WHERE t.tenant_id = p_tenant AND t.kv_sealed) THEN
+        RAISE EXCEPTION 'this broker cannot read encrypted KV values: upgrade it, or run queengate encrypt-values --undo';
+    END IF;
+END $$;
 
 CREATE OR REPLACE FUNCTION queen.id_warnings(p_partitions bigint[], p_hashes bytea[], p_until text[], p_windows bigint[],
     p_ordinals bigint[], p_offsets bigint[], OUT lagging text, OUT overdue text)

@@ -1,4 +1,4 @@
--- queen.error_signature_with_codes must agree with signatureOf in broker/internal/dlq: in the first 512 characters of an error, it
+-- queen.error_signature_with_codes must agree with SignatureOf in broker/store: in the first 512 characters of an error, it
 -- replaces the ids, and the numbers other than status codes. chr(2) marks a status code between the steps.
 -- Filters also accept queen.error_signature, which replaces status codes too, for scripts and redrives from earlier releases.
 CREATE OR REPLACE FUNCTION queen.error_signature_with_codes(p_error text) RETURNS text

@@ -449,8 +449,8 @@ BEGIN
     END IF;
     SELECT greatest(queen.renumber(q.last_value, 0), queen.renumber(p.last_value, 0)), v.last_value, coalesce(f.retained_bytes, 0), f.paused_at,
            f.precopy AND f.sealed OR EXISTS (SELECT FROM queen.parked_rows r WHERE r.tenant = p_tenant AND 'true' = ANY (
-               r.data[array_position(r.columns, CASE r.table_name WHEN 'queues' THEN 'encryption_enabled' ELSE 'sealed' END)]::text[])
-               AND r.table_name IN ('queues', 'log_partitions'))
+               r.data[array_position(r.columns, CASE r.table_name WHEN 'tenants' THEN 'encrypts' ELSE 'sealed' END)]::text[])
+               AND r.table_name IN ('tenants', 'log_partitions'))
       INTO last_id, kv_version, retained_bytes, paused_at, encrypted
       FROM queen.queues_id_seq q, queen.log_partitions_id_seq p, queen.kv_version v, queen.fences f WHERE f.tenant = p_tenant;
 END $$;

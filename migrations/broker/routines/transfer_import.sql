@@ -76,7 +76,8 @@ LANGUAGE sql IMMUTABLE AS $rules$
                            AND s.last_offset >= t.first_offset AND s.last_offset < t.last_offset OFFSET 0)$$),
     ('log_spans', 'a count or the error is out of range', $$
         least(t.deliveries, t.expiries, t.failures) >= 0 AND greatest(t.deliveries, t.expiries, t.failures) <= 2e9
-        AND (t.lease IS NULL OR t.first_offset - t.leased_from BETWEEN 0 AND queen.max_unfinished()) AND octet_length(t.last_error) <= 1024$$),
+        AND (t.lease IS NULL OR t.first_offset - t.leased_from BETWEEN 0 AND queen.max_unfinished())
+        AND octet_length(t.last_error) <= CASE WHEN queen.is_sealed_text(t.last_error) THEN 1600 ELSE 1024 END$$),
 
     ('log_consumers', 'the cursor does not match its cancelled jobs', $$
         CASE WHEN t.cancels IS NULL THEN t.next_cancelled IS NULL ELSE (
@@ -111,7 +112,9 @@ LANGUAGE sql IMMUTABLE AS $rules$
     ('message_trace_names', 'the trace event is not in the file', $$
         EXISTS (SELECT FROM queen.message_traces e WHERE e.id = t.trace_id AND e.tenant_id = $1 OFFSET 0)$$),
 
-    ('replays', 'a text is too long', 'greatest(octet_length(t.consumer_group), octet_length(t.transaction_id)) <= 512 AND octet_length(t.error) <= 1024'),
+    ('replays', 'a text is too long', $$
+        greatest(octet_length(t.consumer_group), octet_length(t.transaction_id)) <= 512
+        AND octet_length(t.error) <= CASE WHEN queen.is_sealed_text(t.error) THEN 1600 ELSE 1024 END$$),
     ('replays', 'there are too many', '(SELECT count(*) FROM queen.replays r WHERE r.tenant_id = $1) <= 2 * queen.max_replays()'),
     ('replay_targets', 'the range overlaps another or is outside its partition', $$
         EXISTS (SELECT FROM queen.log_partitions p
@@ -209,10 +212,9 @@ BEGIN
                  FROM queen.kafka_members m WHERE m.tenant_id = p_tenant AND m.group_name = g.name))
      WHERE g.tenant_id = p_tenant;
 
-    UPDATE queen.kv k SET size = octet_length(k.namespace) + octet_length(k.key) + octet_length(k.value),
-           sweep_at = date_bin('1 minute', k.expires_at, timestamptz 'epoch')
-     WHERE k.tenant_id = p_tenant AND (k.size, k.sweep_at) IS DISTINCT FROM
-           (octet_length(k.namespace) + octet_length(k.key) + octet_length(k.value), date_bin('1 minute', k.expires_at, timestamptz 'epoch'));
+    UPDATE queen.kv k SET size = queen.kv_size(k), sweep_at = date_bin('1 minute', k.expires_at, timestamptz 'epoch')
+     WHERE k.tenant_id = p_tenant
+       AND (k.size, k.sweep_at) IS DISTINCT FROM (queen.kv_size(k), date_bin('1 minute', k.expires_at, timestamptz 'epoch'));
     SELECT count(*), coalesce(sum(k.size), 0) INTO v_count, v_bytes FROM queen.kv k WHERE k.tenant_id = p_tenant;
     IF (SELECT (coalesce(sum(u.keys), 0), coalesce(sum(u.bytes), 0)) <> (v_count, v_bytes) FROM queen.kv_usage u WHERE u.tenant_id = p_tenant) THEN
         UPDATE queen.kv_usage SET keys = 0, bytes = 0 WHERE tenant_id = p_tenant;

@@ -64,7 +64,9 @@ func (d *differ) diffQueue(
 		return d.blockIfTrouble(change, err)
 	}
 	assessDelay(change, before, after)
-	if !change.New {
+	if change.New {
+		changed = changed.with(values{"encryptionEnabled": after.EncryptionEnabled}) // the cluster's default may differ from the file's
+	} else {
 		assessQueue(ctx, api, change, before, after)
 	}
 	d.add(change, func(ctx context.Context) error {

@@ -96,7 +96,7 @@ func (c *Config) DataDir() string {
 func settings(c *Config) *conf.Set {
 	s := &conf.Set{}
 
-	s.Section("", "State.", "up", "gateway", "operator-token", "reconcile", "export", "import", "discard-unreadable")
+	s.Section("", "State.", "up", "gateway", "operator-token", "reconcile", "export", "import", "encrypt-values", "discard-unreadable")
 	s.String(&c.Data, "data", "Data folder, one per process. `up` defaults to ./data, or /var/lib/queengate for root. "+
 		"`gateway` requires one for unsaved usage and for what it needs to start without the control database or Redis. "+
 		"A gateway with off keeps these in memory, and loses them in a crash.", conf.Flag("data"))

@@ -24,7 +24,7 @@ type Database struct {
 const tlsAddressed = "address"
 
 var databaseCommands = []string{
-	"up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile", "export", "import", "discard-unreadable",
+	"up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile", "export", "import", "encrypt-values", "discard-unreadable",
 }
 
 func (c *Config) declarePostgres(s *conf.Set) {
