@@ -198,3 +198,42 @@ func (w *world) number(query string) (n int64) {
 	}
 	return n
 }
+
+func TestRedriveToAnotherQueueCopiesEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	for _, rate := range []int{4, 1000} { // one dead letter in each step, and all in one
+		t.Run(fmt.Sprint(rate), func(t *testing.T) {
+			t.Parallel()
+			w := setup(t, nil)
+			w.do("POST", "/api/v1/configure", `{"queue":"retry","options":{"dedupWindowSeconds":0}}`).want(t, 200)
+			w.wantPushed("a b", "queued@0 queued@1")
+			for _, group := range []string{"x", "y"} {
+				w.file("q", group, "boom")
+				w.file("q", group, "boom")
+			}
+			w.file("q", "z", "another error")
+			const body = `{"queue":"q","filter":{"error":"boom"},"rate":%d,"destination":{"queue":"retry","partition":"p"}}`
+			got := w.ended(w.redrive(fmt.Sprintf(body, rate)).ID).Progress
+			if got.Matched != 4 || got.Moved != 2 || got.Duplicate != 2 {
+				t.Errorf("the progress is %+v, want two moved and two duplicates", got)
+			}
+			if copies := strings.Join(w.payloads("retry", "p"), " "); copies != `"a" "b"` {
+				t.Errorf("the destination has %s", copies)
+			}
+			if left := w.letters("queue=q").Messages; len(left) != 1 || w.number("SELECT count(*) FROM queen.replays") != 4 {
+				t.Errorf("the dead letters %+v are left, want that of z and four recorded replays", left)
+			}
+		})
+	}
+}
+
+func TestRedriveThatNamesTheOriginalPartitionServesEachGroup(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.wantPushed("a", "queued@0")
+	w.file("q", "x", "boom")
+	w.file("q", "y", "boom")
+	w.ended(w.redrive(`{"queue":"q","destination":{"queue":"q","partition":"Default"}}`).ID)
+	w.wantRun("x", "", "a")
+	w.wantRun("y", "", "a")
+}

@@ -14,7 +14,8 @@ import (
 
 var (
 	moveLetters = statement(`SELECT outcome, frame, at_offset, last_offset, created_at
-FROM queen.move_letters($1, $2, $3, $4, $5, (queen.owned_partitions($1, ARRAY[$6::bigint], ARRAY[$13::uuid]))[1], $7, $8, $9, $10, $11, $12)`)
+FROM queen.replay_letters($1, $2, $3, $4, $5, (queen.owned_partitions($1, ARRAY[$6::bigint], ARRAY[$13::uuid]))[1],
+    $7, $8, $9, $10, $11, $12, $14, $15)`)
 	deadLetterHead = statement(`SELECT outcome, partition_id, queue, head, committed, last_offset, until
 FROM queen.dead_letter_head($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
 	forceDeadLetterHead = statement(`SELECT outcome, partition_id, queue, head, committed, last_offset, until
@@ -37,12 +38,13 @@ type Move struct {
 	IDRanges  []byte   // as in Segment
 	Sealed    bool     // every payload in Blob is encrypted
 	Redrive   *Redrive // what it is a part of; nil: a replay by hand
+	Twins     []Twin   // deleted with their Letters
 }
 
 // MoveOutcome is what became of a Move.
 type MoveOutcome int
 
-// The outcomes of queen.move_letters.
+// The outcomes of queen.replay_letters.
 const (
 	MoveDone      MoveOutcome = iota // the letters are gone and their messages are in the log
 	MoveDuplicate                    // Dups were in the log already and their letters are gone; the others are untouched
@@ -86,6 +88,7 @@ func (s *Store) MoveLetters(ctx context.Context, m *Move) (MoveVerdict, error) {
 		m.Tenant, redrive, fence, redriveLease.Milliseconds(), m.Letters, m.Partition.ID, m.RawBytes,
 		m.Verified.in(pg.IncarnationOf(conn.Conn())),
 		m.Partition.DedupWindow.Microseconds(), m.Blob, appendHashes(nil, m.Hashes, m.IDRanges, nil), m.Sealed, optionalUUID(m.Partition.UID),
+		arrayOf(m.Twins, func(t Twin) uuid.UUID { return t.ID }), arrayOf(m.Twins, func(t Twin) uuid.UUID { return t.Of }),
 	}, func(rows pgx.Rows) error {
 		var outcome int
 		var frame *int

@@ -39,6 +39,7 @@ type Store interface {
 	CancelRedrive(ctx context.Context, tenant, id uuid.UUID) (*store.Redrive, error)
 	ClaimRedrive(ctx context.Context, holder string) (*store.Redrive, error)
 	RedrivePage(ctx context.Context, r *store.Redrive, limit int) ([]store.RedriveItem, error)
+	Twins(ctx context.Context, r *store.Redrive, letters []uuid.UUID) ([]store.Twin, error)
 	SettleRedrive(ctx context.Context, r *store.Redrive, upTo store.LetterKey, failed int) (held bool, err error)
 	RenewRedrive(ctx context.Context, r *store.Redrive) (held bool, err error)
 	ReleaseRedrive(ctx context.Context, r *store.Redrive) error

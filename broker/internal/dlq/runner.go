@@ -180,6 +180,9 @@ func (run *redriveRun) moveAll(ctx context.Context) (reason string, err error) {
 	if len(run.r.Producer) > segment.MaxText { // only from an edited export file; encoding it would panic
 		return "the producer's name is too long", nil
 	}
+	if seal.IsText(run.r.Filter.ErrorPart) {
+		return "the filter by error cannot be decrypted; start another redrive", nil
+	}
 	// Read about five seconds of work ahead. Dead dead letters replayed meanwhile are skipped.
 	ahead := min(max(5*run.r.Rate, 10), redrivePage)
 	for {
@@ -335,19 +338,23 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	if len(letters) == 0 {
 		return "", nil // already replayed or deleted
 	}
+	letters, twins, err := run.onePerMessage(ctx, to, letters)
+	if err != nil {
+		return "", err
+	}
 	m, err := run.api.newMove(run.r.Tenant, to, run.r.Producer, letters)
 	switch {
 	case err == nil:
 	case errors.Is(err, seal.ErrNoKey):
 		return "", err // a broker with a key will resume
-	case len(letters) == 1:
+	case len(items) == 1:
 		run.skipped++
 		run.api.Log.Error("cannot decrypt dead letter; redrive skips it", "redrive", run.r.ID, "letter", letters[0].ID, "err", err)
 		return "", nil
 	default:
 		return run.moveEach(ctx, to, items)
 	}
-	m.Verified, m.Redrive = verified, run.r
+	m.Verified, m.Redrive, m.Twins = verified, run.r, twins
 	v, err := run.api.move(ctx, m)
 	switch {
 	case err != nil:
@@ -356,7 +363,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 		return "", errLost
 	case v.Outcome == store.MoveMissing:
 		return run.missing(), nil
-	case v.Outcome == store.MoveNoReader && len(letters) == 1:
+	case v.Outcome == store.MoveNoReader && len(items) == 1:
 		run.skipped++
 		return "", run.renew(ctx)
 	case v.Outcome == store.MovePlain:
@@ -368,10 +375,37 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	if v.Outcome == store.MoveDone {
 		run.done++
 	}
-	if v.Outcome == store.MoveDone || len(letters) == 1 {
+	if v.Outcome == store.MoveDone || len(items) == 1 {
 		return "", nil
 	}
 	return run.moveEach(ctx, to, items) // some are deleted, locked, duplicates or without a reader
+}
+
+// onePerMessage keeps the first dead letter of each message, and returns the redrive's other ones as its twins. Every group of the
+// destination gets a copy, so a second one would run the job twice. In the original's partition, each group needs its own copy.
+func (run *redriveRun) onePerMessage(ctx context.Context, to store.Partition, letters []store.Letter,
+) (kept []store.Letter, twins []store.Twin, err error) {
+	type message struct{ partition, offset int64 }
+	seen := map[message]bool{}
+	var leaving []uuid.UUID
+	for _, l := range letters {
+		m := message{l.PartitionID, l.Offset}
+		if seen[m] {
+			continue
+		}
+		kept = append(kept, l)
+		if l.PartitionID != to.ID {
+			seen[m] = true
+			leaving = append(leaving, l.ID)
+		}
+	}
+	if len(leaving) == 0 {
+		return kept, nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
+	defer cancel()
+	twins, err = run.api.DB.Twins(ctx, run.r, leaving)
+	return kept, twins, err
 }
 
 // moveEach moves a chunk one by one, without charging the rate limit again.

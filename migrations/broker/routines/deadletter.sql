@@ -1,4 +1,4 @@
--- queen.move_letters puts dead letters back into the log at the end of one partition and deletes them, in one
+-- queen.replay_letters puts dead letters back into the log at the end of one partition and deletes them, in one
 -- transaction: whatever happens, a message is either dead or in the log. p_blob holds the letters, in the
 -- order of p_ids; allocation, deduplication, segment, sidecar and ledger are push_bundle's. A copy in its original's
 -- partition is only for the group that gave it up: replay_targets.sql.
@@ -17,14 +17,16 @@
 -- are exact after any crash. p_verified, p_window and p_sealed are as for
 -- push_bundle.
 --
+-- p_twins are other dead letters of the same messages as the letters p_twin_of. They are deleted with those, and count as duplicates.
+--
 -- A lone letter is waited for: two replays of it meet here, and the second finds it gone. Locks: the redrive's row, the
 -- partition, the letters, and that of record_replays.
 --
 -- IS TRUE keeps the planner off the tenant's index, which it would scan for a tenant that is missing from the statistics.
-CREATE OR REPLACE FUNCTION queen.move_letters(
+CREATE OR REPLACE FUNCTION queen.replay_letters(
     p_tenant uuid, p_redrive uuid, p_fence bigint, p_lease_ms bigint, p_ids uuid[], p_partition bigint,
     p_raw_bytes bigint, p_verified bigint, p_window bigint, p_blob bytea, p_hashes bytea,
-    p_sealed boolean DEFAULT false
+    p_sealed boolean, p_twins uuid[], p_twin_of uuid[]
 ) RETURNS TABLE (outcome integer, frame integer, at_offset bigint, last_offset bigint, created_at timestamptz)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_column
@@ -88,10 +90,15 @@ BEGIN
                 RETURN QUERY SELECT 5, NULL::integer, NULL::bigint, NULL::bigint, NULL::timestamptz;
                 RETURN;
             ELSE
-                RAISE EXCEPTION 'move_letters: push_bundle answers % for a locked partition', r.status;
+                RAISE EXCEPTION 'replay_letters: push_bundle answers % for a locked partition', r.status;
         END CASE;
         RETURN QUERY SELECT r.status::integer, r.frame, r.at_offset, r.last_offset, r.created_at;
     END LOOP;
+
+    SELECT v_gone || array_agg(t.id), v_copies || array_agg(v_copies[array_position(v_gone, t.original)]) INTO v_gone, v_copies
+      FROM unnest(p_twins, p_twin_of) AS t (id, original)
+     CROSS JOIN LATERAL (SELECT FROM queen.log_dlq d WHERE d.id = t.id AND (d.tenant_id = p_tenant) IS TRUE FOR UPDATE SKIP LOCKED) d
+     WHERE t.original = ANY (v_gone);
 
     PERFORM queen.record_replays(p_tenant, v_gone, p_partition, v_copies);
     DELETE FROM queen.log_dlq d WHERE d.id = ANY (v_gone) AND (d.tenant_id = p_tenant) IS TRUE;

@@ -39,3 +39,15 @@ BEGIN
       FROM queen.apply_delayed(p_tenant, p_max, p_producer, p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads,
            p_raw_bytes, p_sealed, p_times, p_hashes, p_verified, p_windows, p_until, p_replace);
 END $$;
+
+CREATE OR REPLACE FUNCTION queen.move_letters(
+    p_tenant uuid, p_redrive uuid, p_fence bigint, p_lease_ms bigint, p_ids uuid[], p_partition bigint,
+    p_raw_bytes bigint, p_verified bigint, p_window bigint, p_blob bytea, p_hashes bytea,
+    p_sealed boolean DEFAULT false
+) RETURNS TABLE (outcome integer, frame integer, at_offset bigint, last_offset bigint, created_at timestamptz)
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY SELECT * FROM queen.replay_letters(
+        p_tenant, p_redrive, p_fence, p_lease_ms, p_ids, p_partition, p_raw_bytes, p_verified, p_window, p_blob, p_hashes, p_sealed,
+        NULL, NULL);
+END $$;
