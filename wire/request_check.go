@@ -70,17 +70,17 @@ func misplaced(r *Route, name, value []byte) bool {
 // checkHeader looks only at headers that ask for some behaviour, because proxies and libraries add many others.
 func (p *Parser) checkHeader(r *Route, name, value, body []byte) error {
 	const optionFix = "options belong in the query or the body"
-	const idFix = "to make a push safe to repeat, give each item a transactionId"
 	is := func(header string) bool { return len(name) == len(header) && bytes.EqualFold(name, []byte(header)) }
 	switch {
 	case is("Idempotency-Key"), is("X-Idempotency-Key"):
+		fix := "to make a push safe to repeat, give each item a transactionId"
 		if r.Op == OpEphemeralPush {
-			return Errorf(InvalidRequest, "%s", notSupported("header", name, "an ephemeral queue stores every repeat of a push"))
+			fix = "an ephemeral queue stores every repeat of a push"
 		}
 		if pushesWithoutID(r.Op, body) {
-			return Errorf(InvalidRequest, "%s", notSupported("header", name, idFix))
+			return Errorf(InvalidRequest, "%s", notSupported("header", name, fix))
 		}
-		p.ignored("header", name, idFix)
+		p.ignored("header", name, fix)
 	case is("X-Delay"):
 		if misplaced(r, []byte("delay"), bytes.TrimSpace(value)) {
 			return Errorf(InvalidRequest, "%s", notSupported("header", name, delayFix))
@@ -117,6 +117,9 @@ func pushesWithoutID(op Op, body []byte) bool {
 			return nil
 		})
 		return found && err == nil
+	case OpEphemeralPush:
+		_, err := ScanEphemeralPush(body)
+		return err == nil
 	case OpTransaction:
 		transaction, _ := ScanTransaction(body)
 		pushes = transaction.Pushes
