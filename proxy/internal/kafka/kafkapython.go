@@ -54,7 +54,7 @@ func (c *conn) isKafkaPython() bool {
 // attemptBeforeTimeout is attemptAtRate for a producer that resends in reverse. It does not let the session wait for the rate,
 // because the connection would not be read meanwhile.
 func (c *conn) attemptBeforeTimeout(e *encoder, batches []*batch) (debt time.Duration, r *refusal) {
-	maxWait := min(c.timeout/2, c.timeout-storeTime)
+	maxWait := min(c.timeout*4/5, c.timeout-storeTime, maxProduceDelay)
 	due := c.start.Add(maxWait - c.queued)
 	overdue := false
 	for {

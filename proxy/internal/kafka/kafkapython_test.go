@@ -47,11 +47,12 @@ func TestRatesNeverReorderKafkaPython(t *testing.T) {
 	})
 }
 
-// Without waits, the first producer would use up the overdraft of 16,000 records, and the second that of 3,600 requests.
+// Without waits, the first two producers would use up the overdraft of records, and the third that of 3,600 requests.
 func TestKafkaPythonIsSlowedToThePlan(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]scenario{
 		"full batches":   {Batches: slices.Repeat([]int{200}, 100), MessageRate: 100},
+		"slow batches":   {Batches: slices.Repeat([]int{90}, 500)}, // five of them take 22 of its 30 seconds
 		"single records": {Batches: slices.Repeat([]int{1}, 4000), MessageRate: 1000},
 	} {
 		s.Timeout, s.MaxInFlight, s.RecordBytes, s.Window = 30*time.Second, 5, 5, 64<<10
