@@ -150,12 +150,27 @@ clusters:
 	withPlan := c.config(first + "\nplans: [{code: $}]")
 	for _, command := range []string{"diff -f -", "apply -f - --yes"} {
 		withPlan.exits(exitFailure, command, "line 1: tenant $: omits name: Acme", "line 3: cluster $: omits spread: 2",
-			"line 4: queue a.b: omits encryptionEnabled: true, retentionSeconds: 1h", "line 5: schedule s: omits paused: true",
+			"line 4: queue a.b: omits retentionSeconds: 1h", "line 5: schedule s: omits paused: true",
 			`line 6: key k: omits only: {"produce":["a"]}`, "'exact: true'")
 	}
 	c.fails("not found", "plans", "export", c.cluster)
 	c.config(exactHeader + first).converges("--yes")
 	c.prints("retentionSeconds 0", "queues", "get", "a.b")
+}
+
+func TestAFileThatOmitsEncryptionNeitherEndsNorPreventsIt(t *testing.T) {
+	t.Parallel()
+	for _, header := range []string{"", exactHeader} {
+		c := newCLI(t)
+		file := func(queues string) *cli {
+			return c.config(header + "clusters: [{slug: $, ignore_unlisted: [keys, queues], queues: [" + queues + "]}]")
+		}
+		file("{name: older}, {name: payments, encryptionEnabled: true}").converges()
+		file("{name: older}, {name: payments, retryLimit: 9}, {name: newer}, {name: public, encryptionEnabled: false}").converges()
+		for queue, encrypted := range map[string]bool{"older": false, "payments": true, "newer": true, "public": false} {
+			c.prints(fmt.Sprint("encryptionEnabled ", encrypted), "queues", "get", queue)
+		}
+	}
 }
 
 func TestApplyFailsWhileARevertedScheduleOrKeyExists(t *testing.T) {

@@ -29,10 +29,11 @@ func drawExactFile(r *rand.Rand) string {
 		if r.IntN(8) == 0 {
 			kind = ", unordered: true" + some("maxBatch: 5", "maxLeases: 2", "rateLimit: 10/s|rateLimit: 5/m")
 		}
+		kind += fmt.Sprint(", encryptionEnabled: ", r.IntN(2) == 0) // a file that omits it keeps the queue's value
 		return "{name: " + name + kind + some(
 			"namespace: ops|namespace: ''", "task: audit", "leaseTime: 10s|leaseTime: 5m", "retryLimit: 0|retryLimit: 9", "retryBackoffMs: 2s",
 			"retryBackoffMaxMs: 1m", "maxDeliveries: 4", "deadLetterQueue: false", "delayedProcessing: 5s", "windowBuffer: 1s",
-			"dedupWindowSeconds: 0|dedupWindowSeconds: 2d", "encryptionEnabled: true", "retentionSeconds: 1h|retentionSeconds: 2d",
+			"dedupWindowSeconds: 0|dedupWindowSeconds: 2d", "retentionSeconds: 1h|retentionSeconds: 2d",
 			"completedRetentionSeconds: 0|completedRetentionSeconds: 10m", "maxWaitTimeSeconds: 1d", "retentionSinkHold: archive",
 			"retentionSinkHoldMaxSeconds: 1h",
 		) + "}"

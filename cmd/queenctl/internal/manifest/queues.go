@@ -64,10 +64,10 @@ func (d *differ) diffQueue(
 		return d.blockIfTrouble(change, err)
 	}
 	assessDelay(change, before, after)
-	if change.New {
-		changed = changed.with(values{"encryptionEnabled": after.EncryptionEnabled}) // the cluster's default may differ from the file's
-	} else {
+	if !change.New {
 		assessQueue(ctx, api, change, before, after)
+	} else if e.values["encryptionEnabled"] == false { // the cluster's default may be true
+		changed = changed.with(values{"encryptionEnabled": false})
 	}
 	d.add(change, func(ctx context.Context) error {
 		_, err := api.Configure(ctx, e.name, sdkOptions(changed))
@@ -93,6 +93,8 @@ func (d *differ) compareQueue(e *entry, before wire.QueueOptions, current values
 	if !e.exact { // such a file has the defaults of /configure
 		defaults.LeaseTime, defaults.Namespace, defaults.Task = wire.DefaultOptions().LeaseTime, "", ""
 	}
+	// Its default depends on the cluster, so a file that omits it leaves it to the broker.
+	defaults.EncryptionEnabled = before.EncryptionEnabled
 	base.MaxBatch = max(base.MaxBatch, defaults.MaxBatch) // as the broker stores it
 	return d.compare(e, current, queueValues(base), queueValues(defaults))
 }
