@@ -171,6 +171,19 @@ func TestKVWorksAlikeWithEncryption(t *testing.T) {
 	}
 }
 
+func TestEncryptionDoesNotShortenAKVList(t *testing.T) {
+	t.Parallel()
+	w := setup(t, with(testKey(t, 1)))
+	w.encrypt("q", true)
+	// A list takes a row while those before it are below its budget. Each of these counts as 128 bytes, a key of 3, and its value.
+	const rows = 70
+	value := strings.Repeat("x", (wire.MaxKVListBytes-1)/(rows-1)-128-3-len(`""`))
+	for i := range rows {
+		w.do("PUT", fmt.Sprintf("/api/v1/kv/n/k%02d", i), `{"forever":true,"value":"`+value+`"}`).want(t, 200)
+	}
+	w.kvCall(`{"op":"getPrefix","ns":"n","prefix":"k","limit":100}`).shows(t, fmt.Sprintf(`"k%02d"`, rows-1))
+}
+
 func TestFiltersByErrorFindPlaintextAndEncryptedErrors(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()

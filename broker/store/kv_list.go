@@ -13,10 +13,10 @@ import (
 const kvRowOverhead = 128
 
 // kvListStatement selects up to $3 rows of source that expire after $4. A row fits while those before it take less than $5 bytes,
-// at $6 each plus their values, which are read only if $7.
+// at $6 each plus their keys and values. Values are read only if $7, and count with their size before encryption.
 func kvListStatement(source string) string {
 	return statement(`SELECT key, fits, CASE WHEN fits AND $7 THEN value END, version, created_at, updated_at, expires_at
-FROM (SELECT *, coalesce(sum($6 + octet_length(key) + CASE WHEN $7 THEN octet_length(value) ELSE 0 END)
+FROM (SELECT *, coalesce(sum($6 + CASE WHEN $7 THEN size - octet_length(namespace) ELSE octet_length(key) END)
                   OVER (ORDER BY key ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) < $5 AS fits
       FROM (SELECT * FROM ` + source + ` k WHERE (expires_at > $4) IS NOT FALSE ORDER BY key LIMIT $3) page) sized
 ORDER BY key`)
