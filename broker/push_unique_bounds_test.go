@@ -135,3 +135,12 @@ func TestADelayedJobHoldsItsIDUntilItIsCancelled(t *testing.T) {
 	w.act("cancel", `{"transactionId":"x"}`, 200, "delayed")
 	w.wantPushed("x/finished", "queued@0")
 }
+
+func TestADelayedJobHoldsItsIDForAtMost90Days(t *testing.T) {
+	t.Parallel()
+	w, _ := pairWithTimers(t)
+	inDays := func(days int64) string { return fmt.Sprintf(`"delayMs":%d,"dedupUntil":"finished"`, days*24*3600*1000) }
+	w.wantStatuses("scheduled", delayedPush("x", inDays(89)))
+	w.do("POST", "/api/v1/timers", "["+delayedPush("y", inDays(91))+"]").want(t, 403)
+	w.wantPushed("x/finished y/finished", "duplicate queued@0")
+}

@@ -4,14 +4,21 @@ package main
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/apitest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"
+	"github.com/queengate/queengate/migrations"
 )
 
 func TestStoredValuesAreEncryptedRotatedAndDiscarded(t *testing.T) {
@@ -78,5 +85,63 @@ func TestStoredValuesAreEncryptedRotatedAndDiscarded(t *testing.T) {
 	wantValues("was lost")
 	if got := in.want(t, 200, "GET", "/api/v1/kv/n/k", ""); !strings.Contains(got, `"found":false`) {
 		t.Errorf("got %s", got)
+	}
+}
+
+// The command has another active key than the broker, so each pass rewrites the counters that the clients have just changed.
+func TestEncryptingValuesBesideARunningBrokerLosesNoWrite(t *testing.T) {
+	t.Parallel()
+	database := "QUEENGATE_POSTGRES_DSN=" + pgtest.DSN(t, migrations.Broker)
+	keys := func(active, other string) []string {
+		return []string{
+			database, "QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat(active, 16),
+			"QUEENGATE_BROKER_ENCRYPTION_READ_KEYS=" + strings.Repeat(other, 16),
+		}
+	}
+	addr := freeAddr(t)
+	part(t, append(keys("0123", "4567"), "QUEENGATE_BROKER_TENANCY=off"), "broker", "--broker", addr)
+	api := apitest.Client{URL: "http://" + addr, HTTP: http.DefaultClient}
+	api.Do(t, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
+
+	const clients, counters = 4, 20
+	var increments [counters]atomic.Int64
+	var done atomic.Bool
+	var running sync.WaitGroup
+	stop := func() {
+		done.Store(true)
+		running.Wait()
+	}
+	defer stop()
+	for range clients {
+		running.Go(func() {
+			for i := 0; i < counters || !done.Load(); i++ {
+				incr := fmt.Sprintf(`{"operations":[{"op":"incr","ns":"n","key":"%d","delta":1,"forever":true}]}`, i%counters)
+				if r, err := api.Try(t.Context(), "POST", "/api/v1/kv", incr); err != nil || r.Status != 200 {
+					t.Errorf("an increment got %d %s, %v", r.Status, r.Body, err)
+					return
+				}
+				increments[i%counters].Add(1)
+			}
+		})
+	}
+	rewrote, passes := regexp.MustCompile(`rewrote [1-9]`), 0
+	testkit.Eventually(t, testkit.Patience, "ten passes that rewrite values", func() bool {
+		var out strings.Builder
+		if status := app(t.Context(), []string{"encrypt-values"}, keys("4567", "0123"), &out, &out); status != 0 {
+			if !strings.Contains(out.String(), "were in use") {
+				t.Fatalf("status %d: %s", status, &out)
+			}
+		}
+		if rewrote.MatchString(out.String()) {
+			passes++
+		}
+		return passes == 10
+	})
+	stop()
+	for i := range counters {
+		got := api.Do(t, "GET", fmt.Sprint("/api/v1/kv/n/", i), nil).Body
+		if want := fmt.Sprintf(`"value":%d,`, increments[i].Load()); !strings.Contains(string(got), want) {
+			t.Errorf("counter %d: want %s in %s", i, want, got)
+		}
 	}
 }
