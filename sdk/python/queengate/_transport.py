@@ -320,6 +320,7 @@ class Transport:
         await slots.acquire(timeout)
         status, has_slot = 0, True
         try:
+            check()
             if on_overdue and timeout < self._timeout:
                 connections, notify = self.connections(), on_overdue
 
@@ -349,7 +350,7 @@ class Transport:
 
     async def _attempt(self, method: str, target: str, body: bytes | None, timeout: float, credential: Credential,
                        pop_id: str | None, check: Callable[[], None] = lambda: None) -> Response:
-        """`check` raises if the request must no longer be sent. It runs after the waits for a slot and a token."""
+        """`check` raises if the request must no longer be sent. It is repeated here, because a token can take long."""
         headers = self._headers(await credential.next(timeout))
         check()
         if pop_id:
