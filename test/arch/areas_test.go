@@ -36,7 +36,7 @@ func TestAChangeSelectsTheTestsOfItsAreas(t *testing.T) {
 		"test/e2e/acme_more_test.go": "ACME",
 		"tls/manager_test.go":        "",
 		"docs/design/quotas.md":      "",
-		"wire/push.go":               "ACME Login compat rel-ci test/system-browser", // shared code
+		"wire/push.go":               "ACME Login compat rel-ci rel-test test/system-browser", // shared code
 	} {
 		got := s.shell(`git clean -qfd; rm -f ~/*.json; mkdir -p $(dirname ` + change + `); echo 'package e2e' >` + change + `
 			SINCE=HEAD scripts/test-changed.sh >~/log
