@@ -99,14 +99,14 @@ func copyToFile(ctx context.Context, j *job, w *fileWriter, h *Header) error {
 // runCommand creates a job with the statement start, and runs it in this process. If ctx ends, it cancels the job.
 func (m *Mover) runCommand(ctx context.Context, copy func(context.Context, *job) error, start string, args ...any) error {
 	j := &job{mover: m, holder: uuid.New(), copy: copy}
-	// One statement, so that no job is ever queued without a lease.
-	err := pg.Wrap(m.Pool).QueryRow(ctx, fmt.Sprintf(`SELECT queengate.claim_move($%d, $%d, (%s))`, len(args)+1, len(args)+2, start),
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	// One statement, so that no job is ever queued without a lease. Interrupting it could leave a job whose id nobody knows.
+	err := pg.Wrap(m.Pool).QueryRow(running, fmt.Sprintf(`SELECT queengate.claim_move($%d, $%d, (%s))`, len(args)+1, len(args)+2, start),
 		append(args, j.holder, leaseTime)...).Scan(&j.id)
 	if err != nil {
 		return plainError(err)
 	}
-	running, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
 	defer context.AfterFunc(ctx, func() {
 		time.AfterFunc(abortTime, stop)
 		_, _ = pg.Wrap(m.Pool).Exec(running, `SELECT queengate.cancel_move($1)`, j.id) // refused past the commit point
