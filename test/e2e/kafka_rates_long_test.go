@@ -89,7 +89,7 @@ func TestKafkaPythonKeepsItsOrder(t *testing.T) {
 	}{
 		"large batches":        {`{"batch_size": 65536}`, 5000, 100, 0, 0, 5000},
 		"a client id":          {`{"client_id": "billing"}`, 8000, 1, 0, 0, 8000},
-		"beyond the overdraft": {`{}`, 20_000, 1, 0, 0, 11_200},
+		"beyond the overdraft": {`{"delivery_timeout_ms": 600000}`, 20_000, 1, 0, 0, 11_200},
 		"a short timeout":      {`{"client_id": "billing", "request_timeout_ms": 5000}`, 12, 1, 150 * time.Millisecond, 16_000, 1},
 		"one in flight": {
 			`{"client_id": "billing", "request_timeout_ms": 5000, "max_in_flight_requests_per_connection": 1}`, 500, 1, 0, 16_000, 500,
