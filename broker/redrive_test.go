@@ -228,18 +228,17 @@ func (w *world) moveOf(t *testing.T, db *store.Store, to store.Partition, items 
 func TestAStoppedBrokerHandsItsRedriveOver(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	other := serve(t, w.pool, nil)
 	w.bulk("q", "p", 300)
 	id := w.redrive(`{"queue":"q","rate":5}`).ID // it would take a minute
 	testkit.Eventually(w.t, testkit.Patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
 	w.stop()
-	if p := other.redriveState(id).Progress; p.Done || p.Moved == 300 {
-		t.Fatalf("it was over before the stop: %+v", p)
+	if left := w.number("SELECT count(*) FROM queen.log_dlq"); left == 0 {
+		t.Fatal("it was over before the stop")
 	}
 	if _, err := w.pool.Exec(t.Context(), "UPDATE queen.redrives SET rate = 1000"); err != nil { // it need not, any more
 		t.Fatal(err)
 	}
-	other.b.deadLetters.Redrives.Wake()
+	other := serve(t, w.pool, nil) // had it started earlier, it could have claimed the redrive at the low rate
 	if r := other.ended(id); r.State != "done" || r.Progress.Moved != 300 {
 		t.Errorf("%+v", r)
 	}
