@@ -13,7 +13,7 @@ import (
 
 // unmarshalExact is json.Unmarshal, but it does not round the integers that it stores in interface values.
 func unmarshalExact(text []byte, v any) error {
-	if v == nil || !holdsInterface(reflect.TypeOf(v)) || !hasLongNumber(text) || !json.Valid(text) {
+	if v == nil || !holdsInterface(reflect.TypeOf(v)) || !hasLongInteger(text) {
 		return json.Unmarshal(text, v)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
@@ -23,13 +23,13 @@ func unmarshalExact(text []byte, v any) error {
 	return err
 }
 
-// hasLongNumber reports whether text has 16 digits in a row. A float64 keeps every shorter integer.
-func hasLongNumber(text []byte) bool {
-	digits := 0
-	for _, c := range text {
+// hasLongInteger reports whether text may have an integer of 16 digits or more. A float64 keeps every shorter one.
+func hasLongInteger(text []byte) bool {
+	start := 0 // of the current run of digits
+	for i, c := range text {
 		if c < '0' || c > '9' {
-			digits = 0
-		} else if digits++; digits == 16 {
+			start = i + 1
+		} else if i-start == 15 && (start == 0 || strings.IndexByte(":,[- \t\r\n", text[start-1]) >= 0) {
 			return true
 		}
 	}
@@ -76,17 +76,23 @@ func restoreFloats(v reflect.Value) {
 		return
 	}
 	switch v.Kind() {
-	case reflect.Interface, reflect.Pointer:
-		if v.CanSet() && !v.IsNil() && v.Elem().Type() == reflect.TypeFor[json.Number]() {
-			v.Set(reflect.ValueOf(floatIfExact(v.Elem().String())))
-			return
+	case reflect.Interface:
+		if v.IsNil() || v.Elem().Kind() == reflect.Pointer { // encoding/json has decoded into what it points to
+			restoreFloats(v.Elem())
+		} else if v.CanSet() {
+			v.Set(reflect.ValueOf(withFloats(v.Interface())))
 		}
+	case reflect.Pointer:
 		restoreFloats(v.Elem())
 	case reflect.Slice, reflect.Array:
 		for i := range v.Len() {
 			restoreFloats(v.Index(i))
 		}
 	case reflect.Map:
+		if object := reflect.TypeFor[map[string]any](); v.CanConvert(object) {
+			withFloats(v.Convert(object).Interface())
+			return
+		}
 		element := reflect.New(v.Type().Elem()).Elem() // a map's own elements cannot be changed
 		for key, value := range v.Seq2() {
 			element.Set(value)
@@ -100,6 +106,23 @@ func restoreFloats(v reflect.Value) {
 			}
 		}
 	}
+}
+
+// withFloats is restoreFloats for the types that encoding/json stores in an interface value, which need no reflection.
+func withFloats(value any) any {
+	switch value := value.(type) {
+	case json.Number:
+		return floatIfExact(string(value))
+	case []any:
+		for i, element := range value {
+			value[i] = withFloats(element)
+		}
+	case map[string]any:
+		for key, element := range value {
+			value[key] = withFloats(element)
+		}
+	}
+	return value
 }
 
 // floatIfExact returns a float64 unless that would change an integer's digits, or its value if it has up to 64 bits. Beyond

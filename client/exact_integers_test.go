@@ -76,6 +76,19 @@ func TestDecodeFindsEveryInterfaceValue(t *testing.T) {
 	}
 }
 
+func TestOnlyLongIntegersTakeTheSlowerDecoder(t *testing.T) {
+	t.Parallel()
+	const long = "9007199254740993"
+	for text, want := range map[string]bool{
+		long: true, "-" + long: true, "[" + long + "]": true, "[1," + long + "]": true, `{"n":` + long + "}": true, "\n" + long: true,
+		long[1:]: false, "0." + long: false, `"` + long + `"`: false, `"ab` + long + `"`: false,
+	} {
+		if got := hasLongInteger([]byte(text)); got != want {
+			t.Errorf("%s: got %t, want %t", text, got, want)
+		}
+	}
+}
+
 func BenchmarkDecode(b *testing.B) {
 	m := Message{Data: json.RawMessage(`{"id":9007199254740993,"user":"ada","amount":12.5,"tags":["a","b"]}`)}
 	type order struct {
