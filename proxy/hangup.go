@@ -29,7 +29,7 @@ func (c *clientConn) withdrawal() <-chan struct{} {
 	return c.HangUp.Done()
 }
 
-// withdraw ends a request that has had no effect, because its client has hung up. It is charged as a request, and for nothing else.
+// withdraw ends a request of which nothing was stored, because its client hung up. It is charged only as a request.
 func (g *Gateway) withdraw(ctx *fasthttp.RequestCtx, ex *exchange) {
 	if a := ex.admission; a != nil {
 		ex.admission = nil

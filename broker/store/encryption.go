@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// UseKeys gives the store the keys of KV values and of the errors that it filters. Other error texts pass through it as they are stored.
+// UseKeys sets the keys with which the store encrypts KV values and decrypts errors for filters. It returns error texts still encrypted.
 func (s *Store) UseKeys(keys *seal.Ring) { s.keys.Store(keys) }
 
 var sealsValues = statement(`SELECT queen.seals_values($1)`)

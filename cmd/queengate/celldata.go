@@ -80,7 +80,7 @@ func openQueuesWithKeys(ctx context.Context, c *config.Config, dir *datadir.Dir,
 	return queues, keys, nil
 }
 
-// connectedServers names those of the applications that use the database, or returns "".
+// connectedServers lists the database's sessions that have one of these application names, or returns "".
 func connectedServers(ctx context.Context, pool *pgxpool.Pool, applications ...string) (connected string, _ error) {
 	const query = `SELECT coalesce(string_agg(DISTINCT concat_ws(' at ', application_name, host(client_addr)), ', '), '')
 		FROM pg_stat_activity WHERE datname = current_database() AND application_name = ANY ($1)`
