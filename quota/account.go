@@ -19,13 +19,14 @@ type account struct {
 	modes    [limitCount]plans.Mode
 	active   [limitCount]bool // set and not off
 
-	buckets   [limitRates]limit.Bucket  // of clusterRates
-	keys      map[uuid.UUID]*keyAccount // API keys with limits of their own
-	parked    slots
-	names     limit.Registry
-	uncounted idlePartitions
-	storage   limit.Storage
-	month     limit.Month
+	buckets    [limitRates]limit.Bucket  // of clusterRates
+	keys       map[uuid.UUID]*keyAccount // API keys with limits of their own
+	parked     slots
+	otherPolls otherPolls
+	names      limit.Registry
+	uncounted  idlePartitions
+	storage    limit.Storage
+	month      limit.Month
 
 	waitlist *waitlist.List // nil unless a rate has refused lately
 	raisedAt int64          // when a rate last rose, on the limiter's clock

@@ -412,6 +412,7 @@ func TestRefusalOnAnEstimateTriggersAMeasurement(t *testing.T) {
 		if !last.Remeasure(t.Context(), o.cluster) {
 			t.Error("no measure is made after a while")
 		}
+		o.deliverRecalls()
 		refused(t, last, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		o.pass(time.Second)
 		if last.Remeasure(t.Context(), o.cluster) {

@@ -62,50 +62,35 @@ func TestSlotsOfADeadGatewayExpire(t *testing.T) {
 	refused(t, b, c, waitingPop(now.Add(time.Minute)), now, wire.RateLimited, plans.LimitParked)
 }
 
-// A slot that outlives its poll, since the word of its end was lost, goes ten seconds after the deadline.
-func TestALostReleaseEndsWithTheDeadline(t *testing.T) {
+// A release that Redis misses is corrected by the gateway's next report, which states the whole number.
+func TestALostReleaseEndsWithTheNextReport(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfLimiters(t)
-	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(1)) })
+	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
+	admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	poll := admit(t, a, c, waitingPop(start.Add(time.Second)), start)
-	poll.slot = 0 // nobody says that it ends
+	poll.slots = 0
 	a.Settle(poll, Outcome{}, start)
-	refused(t, b, c, waitingPop(start.Add(time.Minute)), start.Add(10*time.Second), wire.RateLimited, plans.LimitParked)
-	admit(t, b, c, waitingPop(start.Add(time.Minute)), start.Add(11*time.Second))
+	refused(t, b, c, waitingPop(start.Add(time.Minute)), start, wire.RateLimited, plans.LimitParked)
+	a.fleet().tend(start.Add(slotsPeriod))
+	heard(a)
+	admit(t, b, c, waitingPop(start.Add(time.Minute)), start.Add(slotsPeriod))
 }
 
-// The audit: slots that Redis lost, or has too many of, are told anew.
-func TestSlotsAreComparedAndRepaired(t *testing.T) {
+func TestSlotsAreRestoredAfterRedisLosesItsData(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	w := newFleetWorld(t, server.Options(), false)
 	a, b := w.limiter(nil), w.limiter(nil)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(300)) })
-	for range 300 { // more than one call takes
+	a.fleet().beat(start)
+	for range 300 {
 		admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	}
 	server.Do("FLUSHALL")
-	a.fleet().tend(start.Add(slotBeat))
-	heard(a)
-	if got := value(t, a.fleet().stats.drift); got != -300 {
-		t.Fatalf("drift %v, want -300", got)
-	}
-	refused(t, b, c, waitingPop(start.Add(time.Hour)), start.Add(slotBeat), wire.RateLimited, plans.LimitParked)
-
-	l := a.lock(c.ID)
-	stray := a.fleet().slotsCall(l.sync, "add", start)
-	l.mu.Unlock()
-	stray.Args = append(stray.Args, 3_600_000_000, "stray")
-	stray.Done = make(chan struct{})
-	a.fleet().pipe.Send(0, stray)
-	a.fleet().pipe.Await(0, stray)
-	for i := range 3 {
-		a.fleet().tend(start.Add(time.Duration(i+2) * slotBeat))
-		heard(a)
-	}
-	if got := value(t, a.fleet().stats.drift); got != 0 {
-		t.Fatalf("drift %v after a repair, want none", got)
-	}
+	now := start.Add(beatEvery)
+	reconnect(now, a)
+	refused(t, b, c, waitingPop(start.Add(time.Hour)), now, wire.RateLimited, plans.LimitParked)
 }
 
 // Polls that a gateway let in while Redis was unavailable count when it is back.

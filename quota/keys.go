@@ -20,8 +20,6 @@ type keyAccount struct {
 
 	// In a fleet.
 	requestsUpdate, messagesUpdate bucketUpdate
-	mirroredAt                     int64 // time of the last reply from Redis
-	fresh                          bool  // mirroredAt is valid
 }
 
 // bucket returns the bucket of a key's rate; nil when the key does not have that limit. k may be nil.

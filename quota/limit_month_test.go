@@ -94,6 +94,15 @@ func (o *usageTest) beat() {
 	}
 }
 
+func (o *usageTest) deliverRecalls() {
+	if o.world != nil {
+		for _, g := range o.limiters {
+			heard(g)
+		}
+		o.world.deliverRecalls()
+	}
+}
+
 // pass advances the clock and runs the gateways' background work.
 func (o *usageTest) pass(d time.Duration) {
 	o.t.Helper()
@@ -445,7 +454,7 @@ func TestAKilledGatewayLosesASecond(t *testing.T) {
 		o.offer(dead, 40, 10)
 		o.pass(time.Second)
 		o.offer(dead, 20, 10)
-		o.now = o.now.Add(reportEvery)
+		o.now = o.now.Add(reportAfter)
 		dead.fleet().tend(o.now)
 		heard(dead)
 		o.limiters = o.limiters[1:]

@@ -175,6 +175,8 @@ func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Rep
 
 // ledger is one cluster's account, the lock on it, and the work in progress on it.
 type ledger struct {
+	id uuid.UUID // of the cluster
+
 	mu       sync.Mutex // guards all fields below
 	evicted  bool       // the shard has dropped this ledger, so the cluster must be looked up again
 	cluster  string     // its slug, for the log

@@ -8,33 +8,40 @@ import (
 	"github.com/queengate/queengate/quota/internal/limit"
 )
 
+// sharedLimits are the limits that Redis counts as amounts, and that a gateway can lease.
+var sharedLimits = append(ratesWhere(func(limitID) bool { return true }), limitParked, limitStorage, limitMonth)
+
 // redisChecks lists the limits of a request that Redis must check.
 type redisChecks struct {
-	rates          [limitRates]bool
-	slot           bool
-	storage, month bool
-	pairs          []Pair            // that may be new
-	amounts        [limitRates]int64 // in millionths
-	reload         bool              // if Redis has lost storage or monthly usage, reload it before admitting
+	shared  [limitCount]bool  // those of sharedLimits
+	amounts [limitCount]int64 // that the request takes of them; for rates, in millionths
+	pairs   []Pair            // that may be new
 }
 
 func (checks *redisChecks) empty() bool {
-	return checks.rates == [limitRates]bool{} && !checks.slot && !checks.storage && !checks.month && len(checks.pairs) == 0
+	return checks.shared == [limitCount]bool{} && len(checks.pairs) == 0
 }
 
 // checksFor selects the limits that are set and not zero, and the names that are not known to exist.
-func (f *fleet) checksFor(d *decision) (checks redisChecks) {
+func checksFor(d *decision) (checks redisChecks) {
 	acc := d.acc
 	for i := range limitRates {
 		if !d.applies(i) {
 			continue
 		}
 		b, n, _ := d.demand(i)
-		checks.rates[i], checks.amounts[i] = b != nil && !b.Blocked(), n
+		checks.shared[i], checks.amounts[i] = b != nil && !b.Blocked(), n
 	}
-	checks.slot = d.applies(limitParked) && d.req.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
-	checks.storage = d.applies(limitStorage) && d.req.retains()
-	checks.month = d.applies(limitMonth) && d.req.durable()
+	if d.applies(limitParked) && d.req.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce) {
+		checks.shared[limitParked], checks.amounts[limitParked] = true, 1
+	}
+	if d.applies(limitStorage) && d.req.retains() {
+		checks.shared[limitStorage], checks.amounts[limitStorage] = true, max(0, d.req.PayloadBytes)
+	}
+	if d.applies(limitMonth) && d.req.durable() {
+		acc.month.Roll(d.now, acc.limits.Zone)
+		checks.shared[limitMonth], checks.amounts[limitMonth] = true, int64(d.req.Messages)
+	}
 	if d.applies(limitQueues) || d.applies(limitPartitions) {
 		checks.pairs = limit.Unknown(&acc.names, d.req.Pairs, acc.active[limitPartitions])
 	}
@@ -43,11 +50,8 @@ func (f *fleet) checksFor(d *decision) (checks redisChecks) {
 
 // refusedBesides reports whether a limit outside checks refuses the request.
 func (d *decision) refusedBesides(checks *redisChecks) bool {
-	asked := [limitCount]bool{
-		limitParked: checks.slot, limitQueues: len(checks.pairs) > 0, limitPartitions: len(checks.pairs) > 0,
-		limitStorage: checks.storage, limitMonth: checks.month,
-	}
-	copy(asked[:], checks.rates[:])
+	asked := checks.shared
+	asked[limitQueues], asked[limitPartitions] = len(checks.pairs) > 0, len(checks.pairs) > 0
 	for i := range limitCount {
 		if !d.applies(i) || d.acc.modes[i] != plans.Enforce || asked[i] {
 			continue
@@ -59,12 +63,11 @@ func (d *decision) refusedBesides(checks *redisChecks) bool {
 	return false
 }
 
-// redisVerdict is Redis's decision on a request. It overrides the account, which knows only this gateway's slots and
-// names.
+// redisVerdict is Redis's decision on a request. It overrides the account, whose mirror may be outdated and which knows only this
+// gateway's names.
 type redisVerdict struct {
 	results [limitCount]checkResult // notUsed for the limits that Redis has not decided
 	names   decide.NamesReply
-	slot    decide.SlotReply
 }
 
 // set records the result of a limit that the request uses.
@@ -98,12 +101,5 @@ func (v *redisVerdict) count(c *limit.CountChange) {
 	if v.decided(limitPartitions) {
 		c.Partitions = max(c.Partitions, int(v.names.Partitions))
 		c.Grows, c.GrowsTo = v.names.GrowsTo > 0, int(v.names.GrowsTo)
-	}
-}
-
-// park counts the request's own slot.
-func (v *redisVerdict) park() {
-	if v.decided(limitParked) {
-		v.slot.Parked++
 	}
 }

@@ -3,8 +3,7 @@ package quota
 import (
 	"time"
 
-	"github.com/google/uuid"
-
+	"github.com/queengate/queengate/quota/internal/decide"
 	"github.com/queengate/queengate/quota/internal/limit"
 )
 
@@ -14,35 +13,31 @@ import (
 // heartbeat and withhold tokens, or the cluster would pay twice.
 const briefOutage = int64(beatEvery)
 
-// degrade leaves the account with its 1/N share of the last known levels, plus its leases.
+// degrade leaves the account with its 1/N share of the last known levels. Its leases are returned after the outage.
 func (f *fleet) degrade(l *ledger, t int64) {
 	acc, s := &l.acc, l.sync
 	s.degradedAt = t
 	acc.split(f.gateways(), t)
+	l.recall("")
 	for _, i := range clusterRates {
-		s.rates[i].degrade(&acc.buckets[i])
+		s.rates[i].degrade()
 	}
 	for _, k := range acc.keys {
-		k.requestsUpdate.degrade(&k.requests)
-		k.messagesUpdate.degrade(&k.messages)
-		k.fresh = false
+		k.requestsUpdate.degrade()
+		k.messagesUpdate.degrade()
 	}
 	acc.storage.Detach(f.limiter.epoch.Add(time.Duration(t)))
 	acc.month.Anchor = acc.month.Own + acc.month.Reserved
-	s.storage, s.month = reservation{}, reservation{}
-	s.flushing, s.leasing, s.slotsOff = false, false, 0
+	acc.otherPolls = otherPolls{}
 }
 
-// degrade moves the lease into b. Redis has already charged those tokens, so they offset the debit.
-func (u *bucketUpdate) degrade(b *limit.Bucket) {
-	b.Refund(u.Left)
-	debit, excess := u.Debit-u.Left, u.Excess
-	u.reset()
-	u.Debit, u.Excess = debit, excess
+// degrade drops the changes that are not debts.
+func (u *bucketUpdate) degrade() {
+	*u = bucketUpdate{Update: decide.Update{Debit: u.Debit, Excess: u.Excess}, lease: u.lease}
 }
 
 // resume makes the account mirror Redis again, and reports what it has spent in the meantime.
-func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
+func (f *fleet) resume(l *ledger, t int64) {
 	acc, s := &l.acc, l.sync
 	gateways, brief, now := acc.gateways, t-s.degradedAt <= briefOutage, f.limiter.epoch.Add(time.Duration(t))
 	acc.split(1, t)
@@ -51,7 +46,8 @@ func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
 		f.sendMeasurement(s, f.scriptTime(now), age, bytes, *acc.limits.MaxRetainedBytes)
 	}
 	acc.storage.Mirror(t)
-	s.epoch = f.epochs.Add(1)
+	s.epoch = f.sequence.Add(1)
+	s.storage.lost, s.month.lost = false, false
 
 	report := func(u *bucketUpdate, b *limit.Bucket) {
 		if b.Refill(t); !brief || b.Level < 0 { // the ceiling passes on a debt
@@ -69,25 +65,19 @@ func (f *fleet) resume(l *ledger, id uuid.UUID, t int64) {
 	for _, k := range acc.keys {
 		report(&k.requestsUpdate, &k.requests)
 		report(&k.messagesUpdate, &k.messages)
-		if k.requestsUpdate.due() || k.messagesUpdate.due() {
-			f.flushKey(l, s, k, now)
-		}
+		s.noteKey(k)
 	}
-	if s.due() {
-		f.flush(l, s, id, now)
-	}
+	l.restate()
+	f.sync(l, t)
 }
 
 // adjustDebits records the tokens of a request that Redis has not charged, when it is admitted (sign 1) or refunded (sign -1).
 func (s *syncState) adjustDebits(a *Admission, sign int64) {
-	for _, i := range clusterRates {
-		s.rates[i].Debit += sign * a.taken[i]
-		s.rates[i].Excess += sign * a.excess[i]
+	for i := range limitRates {
+		if u := s.update(i, a.key); u != nil {
+			u.Debit += sign * a.taken[i]
+			u.Excess += sign * a.excess[i]
+		}
 	}
-	if k := a.key; k != nil {
-		k.requestsUpdate.Debit += sign * a.taken[limitKeyRequests]
-		k.requestsUpdate.Excess += sign * a.excess[limitKeyRequests]
-		k.messagesUpdate.Debit += sign * a.taken[limitKeyMessages]
-		k.messagesUpdate.Excess += sign * a.excess[limitKeyMessages]
-	}
+	s.noteKey(a.key)
 }

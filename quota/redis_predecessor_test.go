@@ -6,6 +6,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/decide"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -31,7 +32,7 @@ func TestARestartedGatewayFreesWhatItHeldBeforeItsCrash(t *testing.T) {
 	_ = refused(t, restarted, c, waitingPop(deadline), now, wire.RateLimited, plans.LimitParked) // the other gateway keeps its slot
 }
 
-func TestOnlyARecentCrashCostsCallsToRedis(t *testing.T) {
+func TestOnlyARecentCrashAddsWorkToCalls(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)
 	crashed := w.limiter(nil)
@@ -39,15 +40,13 @@ func TestOnlyARecentCrashCostsCallsToRedis(t *testing.T) {
 	for _, step := range []struct {
 		predecessor string
 		after       time.Duration
-	}{{"stopped cleanly", 0}, {crashed.Name(), slotsExpiry + time.Second}} {
+	}{{"12345", 0}, {crashed.Name(), decide.MaxLeaseTTL + time.Second}} {
 		w.predecessor = step.predecessor
-		g, c, now := w.limiter(nil), clusterWith(requestRate(16, 16)), start.Add(step.after)
-		g.fleet().beat(start)
-		g.fleet().beat(now)
-		admit(t, g, c, pop(), now)
-		holders, err := g.fleet().pipe.Client().ZCard(t.Context(), g.fleet().keysOf(c.ID).slotHolders).Result()
-		if holders != 0 || err != nil {
-			t.Errorf("%v after replacing %q, the gateway still frees its slots: %d holders, %v", step.after, step.predecessor, holders, err)
+		f := w.limiter(nil).fleet()
+		f.beat(start)
+		f.beat(start.Add(step.after))
+		if f.predecessor.crashed.Load() != 0 {
+			t.Errorf("%v after replacing %q, the gateway still frees its slots", step.after, step.predecessor)
 		}
 	}
 }

@@ -16,12 +16,15 @@ func (call *scriptCall) decode(x *redispipe.Call) bool {
 }
 
 // admitted reports whether Redis has charged the request.
-func (call *scriptCall) admitted() bool { return call.Action == decide.Admit && !call.reply.Refused }
+func (call *scriptCall) admitted() bool { return call.Admit && !call.reply.Refused }
 
 // charged reports whether Redis has taken the Amount of the call's i-th rate.
 func (call *scriptCall) charged(i int) bool {
 	return call.admitted() && !call.Rates[i].DebitedLater && !call.reply.Rates[i].Over
 }
+
+// mirrorMaxAge is how long the mirror may justify a refusal. Refunds at other gateways can go unseen for that long.
+const mirrorMaxAge = int64(time.Second)
 
 // mirror copies the state in the reply into the account, for the rules to see.
 func (f *fleet) mirror(l *ledger, call *scriptCall) {
@@ -32,26 +35,28 @@ func (f *fleet) mirror(l *ledger, call *scriptCall) {
 		if !b.Configured {
 			continue
 		}
+		call.buckets[i].planRate = b.Rate
 		b.Level, b.Remainder, b.At, b.Rate = r.Level, r.Remainder*nanosPerMicro, max(b.At, call.t), r.RefillRate
 		b.Excess = r.Excess
 		b.Backlog, b.AckBacklog = limit.Backlog{Owed: r.Backlog, At: b.At}, limit.Backlog{Owed: r.AckBacklog, At: b.At}
 		b.Share = limit.Share{Kind: b.Share.Kind, Open: r.ShareTTL > 0, Level: r.ShareLevel, Expires: b.At + r.ShareTTL*nanosPerMicro}
 		s.waitlist.throttled = s.waitlist.throttled || r.Backlog > 0 || b.Share.Open
+		u := call.buckets[i].pending
+		u.freshUntil, u.refusedBy = call.t+mirrorMaxAge, [2]int64{}
+		if r.Over {
+			u.refusedBy = [2]int64{call.Rates[i].PerSecond, call.Rates[i].Burst}
+		}
 	}
 	if len(call.queues) > 0 {
 		f.applyNameState(l, s, &call.reply.Names)
 	}
 	f.mirrorQuotas(l, call)
-	s.mirroredAt, s.fresh = call.t, true
-	if call.key != nil {
-		call.key.mirroredAt, call.key.fresh = call.t, true
-	}
 }
 
 // verdict returns Redis's decision on each limit. prior, if not nil, is that of earlier calls on the request's names.
 func (call *scriptCall) verdict(prior *redisVerdict) *redisVerdict {
 	r := &call.reply
-	v := &redisVerdict{names: r.Names, slot: r.Slot}
+	v := &redisVerdict{names: r.Names}
 	if prior != nil {
 		v.results, v.names = prior.results, prior.names
 	}
@@ -62,7 +67,7 @@ func (call *scriptCall) verdict(prior *redisVerdict) *redisVerdict {
 		v.set(limitQueues, call.Names.QueueMode, r.Names.QueuesOver)
 		v.set(limitPartitions, call.Names.PartitionMode, r.Names.PartitionsOver)
 	}
-	v.set(limitParked, call.Slot.Mode, r.Slot.Over)
+	v.set(limitParked, call.Slots.Mode, r.Slots.Over)
 	// Incomplete usage is enough to refuse a request, but not to admit it.
 	if r.Storage.Known || r.Storage.Over {
 		v.set(limitStorage, call.Storage.Mode, r.Storage.Over)
@@ -73,55 +78,60 @@ func (call *scriptCall) verdict(prior *redisVerdict) *redisVerdict {
 	return v
 }
 
-// finish adds what Redis has granted to the leases and advances, and puts back leased tokens that the request did not spend.
+// finish applies the renewals of leases, and notes when the call's limits are due again.
 func (call *scriptCall) finish(l *ledger) {
+	s := l.sync
 	for i, b := range call.buckets {
-		rate := &call.Rates[i]
 		if b.mirror.Configured {
-			b.mirror.Rate = l.acc.perGateway(rate.PerSecond) // the reply's is lower while tokens are withheld
+			b.mirror.Rate = b.planRate // the reply's is lower while tokens are withheld
 		}
-		if rate.Update.LeaseSequence == 0 {
-			continue
-		}
-		leased := call.reply.Rates[i].Granted
-		if !call.charged(i) {
-			leased += rate.FromLease
-		}
-		b.mirror.Level -= leased
-		if b.pending.Left += leased; b.pending.Left > 0 {
-			b.pending.Expires = call.t + limit.LeaseLife.Nanoseconds()
-		}
+		b.pending.lease.renewed(call, call.reply.Rates[i].Lease)
+		s.noteKey(b.key)
 	}
-	if s := l.sync; call.leasing {
-		s.leasing, s.lastUsed = false, max(s.lastUsed, call.t)
-		s.storage.addAdvance(call.reply.Storage.Granted, call.t)
-		if call.monthOf == s.monthOf {
-			s.month.addAdvance(call.reply.Month.Granted, call.t)
-		}
+	s.slots.lease.renewed(call, call.reply.Slots.Lease)
+	s.storage.lease.renewed(call, call.reply.Storage.Lease)
+	s.month.lease.renewed(call, call.reply.Month.Lease)
+	if call.Slots.Limited() && len(l.acc.parked) > 0 {
+		s.slots.reportAt = earlier(s.slots.reportAt, call.t+slotsPeriod.Nanoseconds())
 	}
 }
 
-// undo refunds, with the cluster's next call, what an admitted call took in Redis.
-func (f *fleet) undo(s *syncState, call *scriptCall) {
+// undo refunds what an admitted call took in Redis.
+func (call *scriptCall) undo(s *syncState) {
 	for i, b := range call.buckets {
 		if call.charged(i) {
 			b.pending.Refund += call.Rates[i].Amount
 			b.pending.Excess -= call.Rates[i].Excess
+			s.noteKey(b.key)
 		}
 	}
+	s.slots.change -= call.Slots.Amount
 	s.storage.change -= call.Storage.Amount
 	if call.monthOf == s.monthOf {
 		s.month.change -= call.Month.Amount
 	}
-	f.freeSlot(s, call.Slot.ID)
+	call.reportAgain(s)
+}
+
+// reportAgain makes the reservations of a call due, because Redis may have them wrong.
+func (call *scriptCall) reportAgain(s *syncState) {
+	for r, q := range map[*reservation]*decide.Quota{&s.slots: &call.Slots, &s.storage: &call.Storage, &s.month: &call.Month} {
+		if r.lease.failed(call); q.Limited() {
+			r.reportAt = immediately
+		}
+	}
 }
 
 // failed handles a call whose outcome is unknown. Tokens that it took or returned are lost, which is the safe side. Its stored
-// bytes are kept for the next call; reservations and monthly usage are resent in full after the outage.
-func (call *scriptCall) failed(l *ledger) {
-	if call.leasing {
-		l.sync.leasing = false
+// bytes are kept for the next call; reservations and monthly usage are resent in full.
+func (f *fleet) failed(l *ledger, call *scriptCall) {
+	s := l.sync
+	s.epoch = f.sequence.Add(1)
+	for _, b := range call.buckets {
+		b.pending.lease.failed(call)
+		s.noteKey(b.key)
 	}
+	call.reportAgain(s)
 	switch storage, bytes := &l.acc.storage, call.Storage.StoredBytes; {
 	case bytes <= 0:
 	case storage.Mirrored:

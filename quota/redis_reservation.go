@@ -4,115 +4,107 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/quota/internal/decide"
-	"github.com/queengate/queengate/quota/internal/limit"
 )
 
-// Redis counts storage and monthly quotas in two parts: usage, and each gateway's reservation. A reservation covers the requests
-// in flight, and an advance for requests to come. The sum may not exceed the plan. Gateways report both with their calls.
+// Redis counts poll slots, storage and the monthly quota in two parts: usage, and each gateway's reservation. A reservation covers
+// the requests in flight and the lease. The sum may not exceed the plan. Gateways report both with their calls.
 
 const (
-	// advanceDivisor sizes an advance: the remaining quota divided by this and by the number of gateways. Advances are small so
-	// that other gateways are refused only a request or two early.
-	advanceDivisor = 64
+	// slotsPeriod is how often the slots of parked polls are reported. Redis drops them after decide.MaxLeaseTTL.
+	slotsPeriod = 9 * time.Second
 
-	// reportEvery is how long usage may stay unreported. It counts as reserved meanwhile, so the delay affects only its
-	// timestamp.
-	reportEvery = 200 * time.Millisecond
+	// reportAfter is how long usage outside a lease may stay unreported. It counts as reserved meanwhile, so the delay affects only
+	// its timestamp.
+	reportAfter = 200 * time.Millisecond
 )
 
-// reservation is this gateway's reservation of one storage or monthly quota. Its ledger's mutex guards it.
+// reservation is this gateway's reservation of one of those limits. Its ledger's mutex guards it.
 type reservation struct {
-	advance     int64 // unspent
-	fullAdvance int64 // advance after its last top-up
-	expires     int64 // of the advance, on the limiter's clock
-	change      int64 // of the reserved amount, not yet reported
-	reported    int64 // this gateway's monthly usage as last reported
-	lost        bool  // Redis has lost the usage, which must be reloaded
+	lease    lease
+	change   int64 // of the reserved amount, not yet reported
+	reportAt int64 // when Redis needs a report, on the limiter's clock
+	lost     bool  // Redis has lost the usage, which must be reloaded
 }
 
-// holds reports whether the advance covers n at time t.
-func (r *reservation) holds(n, t int64) bool { return r.advance >= n && t < r.expires }
-
-// expire releases the advance once it has expired.
-func (r *reservation) expire(t int64) {
-	if r.advance > 0 && t >= r.expires {
-		r.change -= r.advance
-		r.advance = 0
+// reportSoon is called when a request has changed the usage. If a lease paid for the request, the lease's renewal or recall reports
+// that.
+func (r *reservation) reportSoon(leased bool, t int64) {
+	if !leased || !r.lease.held {
+		r.reportAt = earlier(r.reportAt, t+reportAfter.Nanoseconds())
 	}
-}
-
-// addAdvance adds what Redis has granted to a call made at time t.
-func (r *reservation) addAdvance(granted, t int64) {
-	if granted > 0 {
-		r.advance += granted
-		r.fullAdvance, r.expires = r.advance, t+limit.LeaseLife.Nanoseconds()
-	}
-}
-
-// returnAdvance makes a call release the advance.
-func (r *reservation) returnAdvance(q *decide.Quota) {
-	q.ReservedChange -= r.advance
-	q.Reserved -= r.advance
-	q.AdvanceLeft, q.AdvanceDivisor, r.advance = 0, 0, 0
-}
-
-// hasUnreported reports whether Redis lacks some storage or monthly usage.
-func (s *syncState) hasUnreported(acc *account) bool {
-	return acc.active[limitStorage] && (s.storage.change != 0 || acc.storage.Unreported > 0) ||
-		acc.active[limitMonth] && (s.month.change != 0 || acc.month.Known && acc.month.Own > s.month.reported)
 }
 
 // adjustReserved changes the reservations for a request admitted without Redis (sign 1) or ended (sign -1).
 func (s *syncState) adjustReserved(a *Admission, sign int64) {
+	s.slots.change += sign * a.slots
 	s.storage.change += sign * a.storageBytes
 	if a.month == s.monthOf {
 		s.month.change += sign * a.monthMessages
 	}
 }
 
-// addQuotas adds the storage and monthly quotas, if the plan has them, and takes their unreported changes.
-func (call *scriptCall) addQuotas(l *ledger) {
+// addQuotas adds the reservations that the call needs, and takes their unreported changes. A request's call always has storage and
+// the month, which keeps their mirrors current.
+func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 	acc, s := &l.acc, l.sync
 	acc.month.Roll(call.now, acc.limits.Zone)
 	if s.monthOf != acc.month.Month {
-		s.monthOf, s.month = acc.month.Month, reservation{}
+		s.monthOf, s.month, s.monthSaved = acc.month.Month, reservation{lease: lease{demand: s.month.lease.demand}}, 0
 	}
-	s.reportedAt, call.monthOf = call.t, s.monthOf
+	call.monthOf = s.monthOf
+	needs := func(i limitID, r *reservation, always bool) bool {
+		if !acc.active[i] {
+			*r = reservation{}
+		}
+		due := r.reportAt != never && r.reportAt <= call.t || r.lease.held && call.background
+		return acc.active[i] && (always || due || call.checks.shared[i])
+	}
 
-	if storage := &acc.storage; acc.active[limitStorage] {
-		call.Storage = call.newQuota(s, &s.storage, *acc.limits.MaxRetainedBytes, storage.Reserved)
+	if needs(limitParked, &s.slots, call.Predecessor != 0) {
+		call.Slots = f.newQuota(call, l, limitParked, &s.slots, s.keys.slots, int64(len(acc.parked)))
+		call.Slots.UntilFree = (24 * time.Hour).Microseconds()
+		if deadline, ok := acc.parked.earliest(); ok {
+			call.Slots.UntilFree = time.Duration(max(0, deadline-call.t)).Microseconds()
+		}
+	}
+	if storage := &acc.storage; needs(limitStorage, &s.storage, !call.background || s.storage.change != 0) {
+		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.storage, storage.Reserved)
 		call.Storage.StoredBytes, call.Storage.StoredAge = storage.Unreported, time.Duration(call.t-storage.UnreportedAt).Microseconds()
 		call.Storage.MinUsage, call.Storage.Block = storage.Least, storage.PendingBlock
 		storage.Unreported = 0
-	} else {
-		s.storage = reservation{}
 	}
-	if month := &acc.month; acc.active[limitMonth] {
-		call.Month = call.newQuota(s, &s.month, *acc.limits.MonthlyMessages, month.Reserved)
+	if month := &acc.month; needs(limitMonth, &s.month, !call.background || s.month.change != 0) {
+		call.Month = f.newQuota(call, l, limitMonth, &s.month, s.keys.monthPrefix+s.monthOf.String(), month.Reserved)
 		if month.Known {
-			call.Month.OwnUsage, s.month.reported = month.Own, month.Own
+			call.Month.OwnUsage, call.Month.MinUsage = month.Own, s.monthSaved
 		}
-	} else {
-		s.month = reservation{}
 	}
 }
 
-// newQuota returns the fields that both quotas have, and takes the unreported change of r.
-func (call *scriptCall) newQuota(s *syncState, r *reservation, planLimit, inFlight int64) decide.Quota {
-	q := decide.Quota{
-		Limit: min(planLimit, decide.MaxAmount),
-		Epoch: s.epoch, ReservedChange: r.change, Reserved: inFlight + r.advance, AdvanceLeft: r.advance,
+// newQuota returns the fields that all three have, and takes the unreported change of r.
+func (f *fleet) newQuota(call *scriptCall, l *ledger, i limitID, r *reservation, redisKey string, inFlight int64) decide.Quota {
+	_, plan := f.leaseOf(l, i, nil)
+	q := decide.Quota{Limit: min(plan.limit, decide.MaxAmount), Epoch: l.sync.epoch, LeaseDivisor: usageDivisor * call.Gateways}
+	most := q.Limit
+	if i == limitParked {
+		most, q.LeaseDivisor = plan.terms.slots, slotsDivisor*call.Gateways
 	}
-	if call.leasing && s.wantsLeases() {
-		q.AdvanceDivisor = advanceDivisor * call.Gateways
+	if call.checks.shared[i] {
+		q.Amount = min(call.checks.amounts[i], decide.MaxAmount)
 	}
-	r.change = 0
+	q.Lease = r.lease.renew(call, redisKey, plan, most, q.Amount)
+	q.ReservedChange = r.change - (q.Lease.Left - q.Lease.Keep)
+	q.Reserved = inFlight + r.lease.left
+	r.change, r.reportAt = 0, never
 	return q
 }
 
 // mirrorQuotas copies the quotas in the reply into the account.
 func (f *fleet) mirrorQuotas(l *ledger, call *scriptCall) {
 	acc, s := &l.acc, l.sync
+	if r := &call.reply.Slots; call.Slots.Limited() {
+		acc.otherPolls = otherPolls{count: r.Taken, deadline: call.t + r.UntilFree*int64(time.Microsecond)}
+	}
 	if r := &call.reply.Storage; call.Storage.Limited() {
 		storage, wasBlocked := &acc.storage, acc.storage.Blocked
 		if call.Storage.MinUsage == storage.Least && call.Storage.Block == storage.PendingBlock {

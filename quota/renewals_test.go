@@ -15,13 +15,12 @@ func TestWaitingPollIsVisitedOnlyToRenewItsSlot(t *testing.T) {
 	admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	f, visits, end := a.fleet(), 0, start.Add(time.Minute)
 	for now := start; now.Before(end); now = now.Add(tendEvery) {
-		f.markDueRenewals(a.at(now))
-		visits += len(f.busy)
+		visits += len(f.rounds[a.at(now)/tendEvery.Nanoseconds()])
 		f.tend(now)
 		heard(a)
 	}
-	if visits > 25 {
-		t.Errorf("got %d visits in 1,200 rounds, want at most two per renewal", visits)
+	if visits != 6 {
+		t.Errorf("got %d visits in 1,200 rounds, want one per renewal", visits)
 	}
 	_ = refused(t, b, c, waitingPop(start.Add(time.Hour)), end, wire.RateLimited, plans.LimitParked)
 }

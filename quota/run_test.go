@@ -21,11 +21,11 @@ func together(g *Limiter, c *plans.Cluster, reqs []*Request, now time.Time, end 
 	p := &g.fleet().pipe
 	lane := g.fleet().keysOf(c.ID).lane
 	busy, release := make(chan struct{}), make(chan struct{})
-	p.Send(lane, &redispipe.Call{Prepare: func(*redispipe.Call) bool { // stands for a slow round trip
+	slow := func(*redispipe.Call) { // stands for a slow round trip
 		close(busy)
 		<-release
-		return false
-	}})
+	}
+	p.Send(lane, &redispipe.Call{Script: redispipe.Month, Keys: []string{g.fleet().prefix + "slow"}, Then: slow})
 	p.Flush(lane)
 	<-busy
 	done, ended := make(chan *Admission, len(reqs)), 0

@@ -14,7 +14,7 @@ func BenchmarkRedisTime(b *testing.B) {
 	script := redis.NewScript(Source())
 	rate := Rate{PerSecond: 1e12, Burst: 1e12, Floor: -1e12, ShareCapacity: 1e12, Mode: Enforce, Amount: 1e6, Need: 1e6, ShareNeed: 1e6}
 	quota := Quota{Mode: Enforce, Limit: 1e12, Amount: 1, Epoch: 1, ReservedChange: -1}
-	push := Call{Action: Admit, Connected: 2, Gateways: 2, Rates: []Rate{rate, rate}, Storage: quota, Month: quota}
+	push := Call{Admit: true, Connected: 2, Gateways: 2, Rates: []Rate{rate, rate}, Storage: quota, Month: quota}
 	for _, calls := range []int{1, 16} {
 		b.Run(fmt.Sprint("calls=", calls), func(b *testing.B) {
 			client, keys := newClient(b), newKeys("7", "b:0", "b:1")

@@ -1,13 +1,9 @@
 -- The refill and the backlogs of a token bucket. limit.Bucket has the same arithmetic, and
 -- TestTheScriptCountsAsTheBucketDoes compares the two.
 --
--- A bucket b has the fields of storedBucket, and:
---   leases     a list of storedLease
---   leased     the sum of their tokens
---   own_lease  the calling gateway's, if it has one
---   share      the producers' share, while it is open
---   excess     as in limit.Bucket
---   dirty      whether it must be saved
+-- A bucket b has the fields of storedBucket, those of leases.lua and overflow.lua, and:
+--   share   the producers' share, while it is open
+--   excess  as in limit.Bucket
 
 -- growth returns the tokens that a rate yields in the elapsed time on top of a remainder, and the new remainder. It multiplies
 -- in parts to stay exact, and saturates above any burst.
@@ -35,33 +31,16 @@ local function refill_until(b, time)
   local elapsed, full = time - b.at, capacity(b)
   if elapsed <= 0 then return end
   b.at = time
-  if b.level < full + b.excess then
-    local grown, remainder = growth(refill_rate(b), elapsed, b.remainder)
-    if call.connected < call.gateways then b.withheld = b.withheld + max(0, growth(b.per_second, elapsed, 0) - grown) end
-    local room = full - b.level
-    if grown >= room + b.excess then
-      b.level, b.excess, b.remainder = full, 0, 0
-    else
-      b.level, b.excess, b.remainder = b.level + min(grown, room), b.excess - max(0, grown - room), remainder
-    end
+  local room = full - b.level
+  local grown, remainder = growth(refill_rate(b), elapsed, b.remainder)
+  if call.connected < call.gateways then b.withheld = b.withheld + max(0, growth(b.per_second, elapsed, 0) - grown) end
+  if grown >= room + b.excess then
+    record_overflow(b, grown - room - b.excess, refill_rate(b))
+    b.level, b.excess, b.remainder = full, 0, 0
+  else
+    b.level, b.excess, b.remainder = b.level + min(grown, room), b.excess - max(0, grown - room), remainder
   end
   if b.withheld > 0 then b.withheld = max(0, min(b.withheld, full - b.level)) end
-end
-
--- refill advances a bucket to now. It stops at each expired lease, since the capacity rises at that instant.
-local function refill(b)
-  local leases = b.leases
-  while true do
-    local first
-    for i = 1, #leases do
-      if leases[i].expires <= now and (not first or leases[i].expires < leases[first].expires) then first = i end
-    end
-    if not first then break end
-    local expired = table.remove(leases, first)
-    refill_until(b, expired.expires)
-    b.leased, b.dirty = b.leased - expired.tokens, true
-  end
-  refill_until(b, now)
 end
 
 -- owed_before returns the earlier excess that must be repaid before a request passes.

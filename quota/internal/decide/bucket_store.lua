@@ -19,41 +19,30 @@ end
 -- load_bucket returns a bucket as of now. A new one is full.
 local function load_bucket(key, rate)
   local value = redis.call('GET', key)
-  if not value then
-    return {
-      level = rate.burst, remainder = 0, at = now, per_second = rate.per_second, burst = rate.burst,
-      backlog = 0, backlog_at = 0, ack_backlog = 0, ack_backlog_at = 0, withheld = 0,
-      leases = {}, leased = 0, excess = 0, dirty = true,
-    }
-  end
-  local array = cmsgpack.unpack(value)
-  local b = read_bucket(array, 0)
-  b.leases, b.leased, b.excess = {}, 0, 0
-  for offset = BUCKET_SIZE, #array - 1, LEASE_SIZE do
-    local lease = read_lease(array, offset)
-    if lease.gateway == SHARE_GATEWAY then
-      share_from_lease(b, lease)
-    elseif lease.gateway == EXCESS_GATEWAY then
-      b.excess = lease.sequence
-    else
-      b.leases[#b.leases + 1], b.leased = lease, b.leased + lease.tokens
-      if lease.gateway == gateway_id and lease.expires > now then b.own_lease = lease end
-    end
-  end
-  refill(b)
+  local array = value and cmsgpack.unpack(value) or {}
+  local b = value and read_bucket(array, 0) or {
+    level = rate.burst, remainder = 0, at = now, per_second = rate.per_second, burst = rate.burst,
+    backlog = 0, backlog_at = 0, ack_backlog = 0, ack_backlog_at = 0, withheld = 0, dirty = true,
+  }
+  local entries = read_leases(b, array, BUCKET_SIZE)
+  b.key, b.excess = key, entries[EXCESS_GATEWAY] and entries[EXCESS_GATEWAY].sequence or 0
+  if entries[SHARE_GATEWAY] then share_from_lease(b, entries[SHARE_GATEWAY]) end
+  load_overflow(b, entries[OVERFLOW_GATEWAY])
+  expire_leases(b, refill_until) -- the capacity rises at each expiry
+  refill_until(b, now)
   return b
 end
 
--- save_bucket stores a bucket until a minute after it is full again. b must not be used afterwards.
-local function save_bucket(key, b)
+-- save_bucket stores a bucket until a minute after it is full again.
+local function save_bucket(b)
   if not b.dirty then return end
   local until_full = 30 * DAY_MS
   if b.per_second > 0 then until_full = min(until_full, floor((b.burst - b.level + b.excess) * 1000 / b.per_second)) end
+  local array = append_leases(append_bucket(nil, b), b)
   if b.excess > 0 then
-    b.leases[#b.leases + 1] = {gateway = EXCESS_GATEWAY, tokens = 0, expires = now + until_full * 1000, sequence = b.excess}
+    append_lease(array, {gateway = EXCESS_GATEWAY, tokens = 0, expires = now + until_full * 1000, sequence = b.excess})
   end
-  if b.share then b.leases[#b.leases + 1] = share_to_lease(b) end
-  local array = append_bucket(nil, b)
-  for i = 1, #b.leases do append_lease(array, b.leases[i]) end
-  redis.call('SET', key, cmsgpack.pack(array), 'PX', digits(until_full + MINUTE_MS))
+  if b.share then append_lease(array, share_to_lease(b)) end
+  append_overflow(array, b)
+  redis.call('SET', b.key, cmsgpack.pack(array), 'PX', digits(until_full + MINUTE_MS))
 end

@@ -1,19 +1,19 @@
 package decide
 
+import "time"
+
 // Each release runs its own script, so the structs of this file may change freely. A field is an int64, a bool, a struct or a
 // slice of structs. A struct with the zero value is not sent, and is false in Lua.
 
 // MaxAmount bounds the amounts of a call, so that the script's sums are exact. It is a billion tokens, the most that a plan has.
 const MaxAmount = 1e15
 
-// Action says what the script does after it has applied a call's updates.
-type Action int64
-
-// The actions.
 const (
-	Sync  Action = iota // there is no request; top up leases and reservations
-	Check               // check the request, but take nothing
-	Admit               // check the request; if it passes, take its amounts and top up
+	// MaxLeaseTTL is the longest time for which Redis keeps a lease or a gateway's poll slots without a renewal.
+	MaxLeaseTTL = 15 * time.Second
+
+	// SpendTick is the resolution of the times at which leased tokens are spent.
+	SpendTick = 50 * time.Millisecond
 )
 
 // Mode says how a limit applies to the request.
@@ -29,6 +29,7 @@ const (
 // Keys names the Redis keys that start the script's KEYS. The bucket of each Call.Rates follows, and then the set of partitions
 // of each Names.Queues.
 type Keys struct {
+	Slots       string
 	SlotHolders string // gateways that hold poll slots
 	OwnSlots    string // this gateway's slots; ends with its name
 	NamesState  string // whether the names have been listed, and their generation
@@ -40,7 +41,11 @@ type Keys struct {
 // Call is one request of a cluster, with the gateway's unreported updates. It also carries the plan's limits, so a change of
 // plan needs no write to Redis.
 type Call struct {
-	Action Action
+	Admit bool // if the request passes, it takes its amounts
+
+	LeaseTTL    int64 // of the leases that the call renews
+	RecallWait  int64 // for how long after a recall the request waits for the leases; 0 decides it without them
+	Predecessor int64 // a crashed gateway, whose leases and poll slots end now; 0 if there is none
 
 	// Buckets refill at Connected/Gateways of their rates. The rest is withheld, because degraded gateways spend it themselves.
 	Connected, Gateways int64
@@ -49,7 +54,7 @@ type Call struct {
 	// The limits, in the order of evaluation.
 	Rates   []Rate
 	Names   Names
-	Slot    Slot
+	Slots   Quota
 	Storage Quota
 	Month   Quota
 }
@@ -68,29 +73,40 @@ type Rate struct {
 	Mode      Mode
 	Amount    int64 // the tokens that it takes
 	Excess    int64 // what it adds to limit.Bucket.Excess; if positive, it must wait for the earlier excess too
-	FromLease int64 // the part of Amount that the gateway's lease pays
 	Need      int64 // the level at which it passes: below Amount if it may go into debt, above if retries have priority
 	ShareNeed int64 // the same for the producers' share; 0 if it may not use the share
 	Ack       bool  // if refused, it joins the backlog of acks
 	TooLarge  bool  // it exceeds the burst, so waiting cannot help
 
 	Update Update
+	Lease  Lease
 }
 
 // Update is what a gateway has to report about a bucket since its last call.
 type Update struct {
-	Refund    int64 // tokens of requests that took no effect, and of a returned lease
-	Debit     int64 // tokens spent without asking Redis
+	Refund    int64 // tokens of requests that took no effect
+	Debit     int64 // tokens spent without Redis and without a lease
 	Excess    int64 // added without asking Redis; negative for a request that took no effect
 	Backlog   int64 // tokens of requests refused without asking Redis
 	OpenShare bool  // open the producers' share, or keep it open
 
 	HasCeiling bool
 	Ceiling    int64 // after degraded mode, the gateway's estimate of the level; a higher level is lowered to it, before Debit
+}
 
-	LeaseSequence int64 // numbers the gateway's renewals of its lease; 0 leaves the lease as it is
-	LeaseLeft     int64 // unspent tokens of the lease, including Rate.FromLease
-	LeaseWanted   int64 // tokens to add to it, if positive
+// Lease renews, resizes or returns the gateway's lease of one limit.
+type Lease struct {
+	Sequence int64   // rises with each renewal; never 0
+	Left     int64   // the unspent part
+	Keep     int64   // the part of Left that the gateway may go on spending; the rest is returned
+	Wanted   int64   // the size to top it up to
+	Spends   []Spend // of a rate, since the last renewal; oldest first
+}
+
+// Spend is what a gateway has spent of a lease within one SpendTick.
+type Spend struct {
+	Tokens int64
+	Age    int64 // since the last of them was spent
 }
 
 // Names asks for room for queues and partitions that may be new. The names themselves end the script's ARGV: each queue, followed
@@ -108,31 +124,30 @@ type Queue struct {
 	Partitions int64 // how many names follow the queue's in ARGV
 }
 
-// Slot asks for a slot for a parked poll.
-type Slot struct {
-	Mode    Mode
-	Limit   int64
-	ID      int64 // unique within the gateway; never 0
-	Timeout int64 // until the poll's deadline
-}
-
-// Quota is the part of a call that concerns storage, in bytes, or the month, in messages.
+// Quota is the part of a call that concerns poll slots, storage in bytes, or the month in messages.
 type Quota struct {
 	Mode   Mode
 	Limit  int64
 	Amount int64 // what the request reserves
 
-	// The gateway's reservation covers its requests in flight, and an advance for requests to come.
-	Epoch          int64 // rises after each outage; never 0
+	// The gateway's reservation covers its requests in flight, and its lease.
+	Epoch          int64 // rises after a failed call, and whenever Reserved is certain; never 0
 	ReservedChange int64 // since the last call
 	Reserved       int64 // the whole reservation, which applies if Redis has none of this epoch
-	AdvanceLeft    int64 // the unspent advance
-	AdvanceDivisor int64 // top up the advance to the remaining quota divided by this; 0 asks for none
+	Lease          Lease
+	LeaseDivisor   int64 // the lease is topped up to at most the remaining quota divided by this
+
+	// MinUsage is a lower bound of the usage. For storage it is the gateway's estimate after degraded mode, to which the usage is
+	// raised. For the month it is the total in the control database, below which the usage counts as unknown.
+	MinUsage int64
+
+	// Poll slots only.
+	UntilFree int64 // until the first deadline of the gateway's parked polls
+	Timeout   int64 // until the request's deadline
 
 	// Storage only.
 	StoredBytes int64 // since the last call
 	StoredAge   int64 // since the last of them was stored
-	MinUsage    int64 // after degraded mode, the gateway's estimate of the usage; a lower usage is raised to it
 	Block       bool  // after degraded mode: the gateway has blocked pushes
 
 	// Month only.
@@ -143,13 +158,14 @@ type Quota struct {
 func (q *Quota) Limited() bool { return q.Epoch != 0 }
 
 // Reply describes the limits of a call after its updates, and before its request took anything. Go runs its own rules over
-// this state to build errors, waits and headers.
+// this state to build errors, waits and headers. Leases count as available, unless the request is over their limit.
 type Reply struct {
-	Refused bool // the request is over an enforced limit, and took nothing
+	Refused   bool // the request took nothing, because it is over an enforced limit or Recalling is set
+	Recalling bool // the request is undecided, and must be sent again when recalled leases have been returned
 
 	Rates   []RateReply // in the order of Call.Rates
 	Names   NamesReply
-	Slot    SlotReply
+	Slots   QuotaReply
 	Storage QuotaReply
 	Month   QuotaReply
 }
@@ -157,7 +173,7 @@ type Reply struct {
 // RateReply is the state of a bucket.
 type RateReply struct {
 	Over       bool
-	Level      int64 // including Rate.FromLease
+	Level      int64
 	Excess     int64
 	Remainder  int64 // as in storedBucket
 	RefillRate int64 // per second; below the plan's while tokens are withheld
@@ -165,7 +181,13 @@ type RateReply struct {
 	AckBacklog int64 // the same for acks
 	ShareLevel int64
 	ShareTTL   int64 // until the producers' share closes; 0 if it is closed
-	Granted    int64 // tokens added to the lease
+	Lease      LeaseReply
+}
+
+// LeaseReply is the result of a Lease.
+type LeaseReply struct {
+	Granted  int64 // added to Lease.Keep
+	Recalled bool  // the gateway must return the lease
 }
 
 // NamesReply holds the counts of queues and partitions.
@@ -182,19 +204,13 @@ type NamesReply struct {
 	GrowsTo        int64 // the same among the queues that get new partitions; 0 if none does
 }
 
-// SlotReply describes the poll slots of all gateways.
-type SlotReply struct {
-	Over      bool
-	Parked    int64 // slots in use
-	UntilFree int64 // until the first of their deadlines
-}
-
-// QuotaReply is the state of a storage or monthly quota.
+// QuotaReply is the state of a Quota.
 type QuotaReply struct {
-	Over     bool
-	Known    bool  // the usage has been measured or loaded; otherwise Redis has only what gateways reported
-	Taken    int64 // the usage plus the other gateways' reservations
-	Granted  int64 // added to the advance
-	Blocked  bool  // storage only: pushes are blocked until the usage falls
-	OwnUsage int64 // month only: this gateway's part of the usage
+	Over      bool
+	Known     bool  // the usage has been measured or loaded; otherwise Redis has only what gateways reported
+	Taken     int64 // the usage plus the other gateways' requests in flight
+	Blocked   bool  // storage only: pushes are blocked until the usage falls
+	OwnUsage  int64 // month only: this gateway's part of the usage
+	UntilFree int64 // poll slots only: until the first deadline at another gateway
+	Lease     LeaseReply
 }

@@ -19,6 +19,7 @@ end
 
 local call -- the current Call
 local refused -- whether its request is over an enforced limit
+local recalling -- whether it must wait for recalled leases
 
 -- apply_mode returns whether the request is over a limit that applies to it. If that limit is enforced, it refuses the request.
 local function apply_mode(mode, over)

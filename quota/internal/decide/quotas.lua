@@ -4,6 +4,7 @@
 --   total      the usage
 --   at         when the usage was measured or loaded; without it, total is only what gateways have reported
 --   g          a list of storedReservation
+--   l          a list of storedLease: the parts of those reservations that are leases
 --   measured   storage: the last measurement
 --   d:TICK     storage: the bytes stored in that tick, which count until a later measurement includes them
 --   blocked    storage: 1 while pushes are blocked
@@ -13,10 +14,10 @@
 local TICK = SECOND / 100
 
 local function load_quota(key)
-  local usage, at, reservations, measured, blocked, block_limit, own_usage =
-    unpack(redis.call('HMGET', key, 'total', 'at', 'g', 'measured', 'blocked', 'most', 'c:' .. gateway))
+  local usage, at, reservations, leases, measured, blocked, block_limit, own_usage =
+    unpack(redis.call('HMGET', key, 'total', 'at', 'g', 'l', 'measured', 'blocked', 'most', 'c:' .. gateway))
   local q = {
-    usage = tonumber(usage or 0), known_at = tonumber(at), own_usage = tonumber(own_usage or 0),
+    key = key, usage = tonumber(usage or 0), known_at = tonumber(at), own_usage = tonumber(own_usage or 0),
     measured = tonumber(measured or 0), blocked = blocked == '1', block_limit = tonumber(block_limit),
     reserved = 0, epoch = false, -- this gateway's reservation; it has none while epoch is false
     reserved_by_others = 0, other_reservations = {},
@@ -32,10 +33,12 @@ local function load_quota(key)
       append_reservation(q.other_reservations, reservation)
     end
   end
+  read_leases(q, leases and cmsgpack.unpack(leases) or {}, 0)
+  expire_leases(q)
   return q
 end
 
-local function save_quota(key, q, ttl)
+local function save_quota(q, ttl)
   if not q.dirty then return end
   local reservations = q.other_reservations
   if q.epoch then
@@ -44,12 +47,13 @@ local function save_quota(key, q, ttl)
   local changed = q.own_usage_changed and {'c:' .. gateway, digits(q.own_usage)}
     or q.block_changed and {'blocked', q.blocked and '1' or '0', 'most', digits(q.block_limit)}
     or {}
-  redis.call('HSET', key, 'g', cmsgpack.pack(reservations), 'total', digits(q.usage), unpack(changed))
-  for tick, bytes in pairs(q.stored_by_tick) do redis.call('HINCRBY', key, 'd:' .. digits(tick), digits(bytes)) end
-  redis.call('PEXPIRE', key, ttl)
+  local leases = cmsgpack.pack(append_leases({}, q))
+  redis.call('HSET', q.key, 'g', cmsgpack.pack(reservations), 'l', leases, 'total', digits(q.usage), unpack(changed))
+  for tick, bytes in pairs(q.stored_by_tick) do redis.call('HINCRBY', q.key, 'd:' .. digits(tick), digits(bytes)) end
+  redis.call('PEXPIRE', q.key, ttl)
 end
 
--- reservation_outdated reports whether this gateway has recovered from an outage since it sent the call.
+-- reservation_outdated reports whether a later call of this gateway has already replaced its reservation.
 local function reservation_outdated(q, quota) return quota and q.epoch and q.epoch > quota.epoch end
 
 -- reserve adds an amount to this gateway's reservation.
@@ -59,6 +63,7 @@ end
 
 -- update_reservation applies the reported change. A reservation of an earlier epoch may have missed changes, so it is replaced.
 local function update_reservation(q, quota)
+  if quota.lease then renew_lease(q, quota.lease) end
   if q.epoch == quota.epoch then
     if quota.reserved_change ~= 0 then q.reserved, q.dirty = max(0, q.reserved + quota.reserved_change), true end
   elseif q.epoch or quota.reserved > 0 then
@@ -90,26 +95,31 @@ local function update_month(q, quota)
     q.usage = q.usage + quota.own_usage - q.own_usage
     q.own_usage, q.own_usage_changed, q.dirty = quota.own_usage, true, true
   end
+  if q.usage + q.reserved_by_others + q.reserved < quota.min_usage then q.known_at = nil end -- Redis has lost some of it
 end
 
 -- remaining is the part of a quota that is neither used nor reserved.
 local function remaining(q, quota) return quota.limit - q.usage - q.reserved_by_others - q.reserved end
 
-local function quota_reply(q, over)
+local function check_quota(q, quota, lacks_room)
+  local over = check_leased(q, quota.mode, lacks_room)
+  local leased_by_others = over and 0 or q.leased - (q.own_lease and q.own_lease.tokens or 0)
   return {
-    over = over, known = q.known_at, taken = q.usage + q.reserved_by_others, granted = 0, blocked = q.blocked, own_usage = q.own_usage,
+    over = over, known = q.known_at, taken = q.usage + max(0, q.reserved_by_others - leased_by_others),
+    blocked = q.blocked, own_usage = q.own_usage, until_free = q.until_free or 0, lease = false,
   }
 end
 
 -- check_storage returns a QuotaReply. The request that crosses the limit still passes.
-local function check_storage(q, quota) return quota_reply(q, apply_mode(quota.mode, q.blocked or remaining(q, quota) <= 0)) end
+local function check_storage(q, quota) return check_quota(q, quota, q.blocked or remaining(q, quota) <= 0) end
 
--- check_month returns a QuotaReply. The whole request must fit.
-local function check_month(q, quota) return quota_reply(q, apply_mode(quota.mode, remaining(q, quota) < quota.amount)) end
+-- check_count returns a QuotaReply for the month or for poll slots. The whole request must fit.
+local function check_count(q, quota) return check_quota(q, quota, remaining(q, quota) < quota.amount) end
 
--- grant_advance tops up what this gateway has reserved for requests to come.
-local function grant_advance(q, quota, result)
-  if quota.advance_divisor == 0 or not q.known_at or q.blocked then return end
-  result.granted = max(0, floor(remaining(q, quota) / quota.advance_divisor) - quota.advance_left)
-  reserve(q, quota, result.granted)
+-- top_up_quota adds to this gateway's lease, which is a part of its reservation.
+local function top_up_quota(q, quota, result)
+  local lease, rest = quota.lease, remaining(q, quota)
+  local available = lease and floor(rest / quota.lease_divisor) - lease.keep
+  result.lease = top_up_lease(q, lease, rest < 0 or q.blocked or not q.known_at, available)
+  if lease then reserve(q, quota, result.lease.granted) end
 end

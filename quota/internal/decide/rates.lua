@@ -12,7 +12,9 @@ local function configure_bucket(b, rate)
     -- The level is kept. Everything that was computed at the old rate is dropped.
     b.per_second, b.burst, b.remainder, b.withheld = rate.per_second, rate.burst, 0, 0
     b.backlog, b.backlog_at, b.ack_backlog, b.ack_backlog_at = 0, 0, 0, 0
-    b.level, b.dirty = max(min(b.level, capacity(b)), rate.floor), true
+    local cut = max(0, b.level - capacity(b)) -- it may have been spent from a lease already
+    b.overflow[1] = (b.overflow[1] or 0) + cut
+    b.level, b.dirty = max(b.level - cut, rate.floor - b.leased), true
   end
   if b.share then
     b.share.capacity = rate.share_capacity
@@ -21,33 +23,23 @@ local function configure_bucket(b, rate)
 end
 
 local function load_rates(rates)
-  for i = 1, #rates do
-    buckets[i] = buckets[i] or load_bucket(KEYS[FIXED_KEYS + i], rates[i])
-    configure_bucket(buckets[i], rates[i])
-  end
+  for i = 1, #rates do buckets[i] = buckets[i] or load_bucket(KEYS[FIXED_KEYS + i], rates[i]) end
 end
 
 -- leases_outdated reports whether a later call of this gateway has already renewed a lease.
 local function leases_outdated(rates)
   for i = 1, #rates do
-    local update, lease = rates[i].update, buckets[i].own_lease
-    if update and lease and update.lease_sequence > 0 and update.lease_sequence <= lease.sequence then return true end
+    local lease, stored = rates[i].lease, buckets[i].own_lease
+    if lease and stored and lease.sequence <= stored.sequence then return true end
   end
   return false
 end
 
--- resize_lease adds tokens, which may be negative, to this gateway's lease.
-local function resize_lease(b, tokens)
-  b.own_lease.tokens, b.leased, b.dirty = b.own_lease.tokens + tokens, b.leased + tokens, true
-end
-
-local function renew_lease(b, update)
-  if not b.own_lease then
-    b.own_lease = {gateway = gateway_id, tokens = 0}
-    b.leases[#b.leases + 1] = b.own_lease
-  end
-  b.own_lease.expires, b.own_lease.sequence = now + LEASE_TTL, update.lease_sequence
-  resize_lease(b, update.lease_left - b.own_lease.tokens)
+-- settle_lease gives the bucket the tokens that the gateway returns, and the refill that its spent tokens have missed.
+local function settle_lease(b, rate, lease)
+  local size = renew_lease(b, lease)
+  local regained = min(size, lease.left + take_overflow(b, lease.spends))
+  b.level = max(b.level + regained - lease.keep, min(b.level + size - lease.keep, rate.floor - b.leased))
 end
 
 -- refund returns unused tokens and shortens the backlogs.
@@ -59,18 +51,17 @@ local function refund(b, tokens)
 end
 
 local function update_bucket(b, rate, update)
-  if update.lease_sequence > 0 then renew_lease(b, update) end
+  local lowest = rate.floor - b.leased
   if update.has_ceiling then
-    b.level, b.withheld, b.dirty = min(b.level, update.ceiling), 0, true
+    b.level, b.withheld, b.dirty = min(b.level, update.ceiling - b.leased), 0, true
     if b.share then b.share.level = min(b.share.level, max(0, update.ceiling)) end
   end
-  if b.level > capacity(b) then b.level, b.remainder = capacity(b), 0 end
   if update.refund > 0 then refund(b, update.refund) end
   if b.share then bound_share(b) end
   if update.open_share then open_share(b, rate, 0) end
-  if update.debit > 0 and b.level >= rate.floor then
+  if update.debit > 0 and b.level >= lowest then
     b.level, b.dirty = b.level - update.debit, true
-    if b.level < rate.floor then b.level, b.remainder = rate.floor, 0 end
+    if b.level < lowest then b.level, b.remainder = lowest, 0 end
   end
   if update.excess ~= 0 then b.excess, b.dirty = max(0, b.excess + update.excess), true end
   if update.backlog > 0 then extend_backlog(b, update.backlog) end
@@ -78,7 +69,10 @@ end
 
 local function update_rates(rates)
   for i = 1, #rates do
-    if rates[i].update then update_bucket(buckets[i], rates[i], rates[i].update) end
+    local rate, b = rates[i], buckets[i]
+    if rate.lease then settle_lease(b, rate, rate.lease) end -- it was spent under the earlier plan
+    configure_bucket(b, rate)
+    if rate.update then update_bucket(b, rate, rate.update) end
   end
 end
 
@@ -87,10 +81,11 @@ local function check_rates(rates)
   local results = {}
   for i = 1, #rates do
     local rate, b = rates[i], buckets[i]
-    local fits = level_beside_share(b) + rate.from_lease >= rate.need + owed_before(b, rate) or share_covers(b, rate)
+    local fits = level_beside_share(b) >= rate.need + owed_before(b, rate) or share_covers(b, rate)
+    local over = rate.too_large and apply_mode(rate.mode, true) or check_leased(b, rate.mode, not fits)
     results[i] = {
-      over = apply_mode(rate.mode, rate.too_large or not fits),
-      level = b.level + rate.from_lease,
+      over = over,
+      level = over and not rate.too_large and b.level or b.level + b.leased,
       excess = b.excess,
       remainder = b.remainder,
       refill_rate = refill_rate(b),
@@ -98,7 +93,7 @@ local function check_rates(rates)
       ack_backlog = backlog_left(b, b.ack_backlog, b.ack_backlog_at),
       share_level = b.share and b.share.level or 0,
       share_ttl = b.share and b.share.expires - now or 0,
-      granted = 0,
+      lease = false,
     }
   end
   return results
@@ -124,28 +119,29 @@ local function take_tokens(rates, results)
   for i = 1, #rates do
     local rate, b = rates[i], buckets[i]
     if rate.mode ~= SKIP and not rate.debited_later and not results[i].over then
-      local from_bucket = rate.amount - rate.from_lease
-      b.level, b.dirty = b.level - from_bucket, true
-      if rate.from_lease > 0 then resize_lease(b, -rate.from_lease) end
+      b.level, b.dirty = b.level - rate.amount, true
       if share_covers(b, rate) then
-        b.share.level = b.share.level - from_bucket
+        b.share.level = b.share.level - rate.amount
         if b.level < b.burst / 2 then open_share(b, rate) end
-      elseif b.level < 0 and is_message_share(b, rate.share_capacity) then
-        open_share(b, rate, b.level) -- a producer's overdraft, which a share that opened later would forgive
+      elseif b.level + b.leased < 0 and is_message_share(b, rate.share_capacity) then
+        open_share(b, rate, b.level + b.leased) -- a producer's overdraft, which a share that opened later would forgive
       end
       b.excess = max(0, b.excess + rate.excess)
     end
   end
 end
 
--- grant_leases moves the wanted tokens from the buckets to this gateway's leases, as far as there are any.
-local function grant_leases(rates, results)
+-- is_scarce reports whether a bucket is so near its limit that Redis must decide every request.
+local function is_scarce(b)
+  return b.level + b.leased < b.burst / 2 or b.level < 0 or b.excess > 0 or b.share
+    or backlog_left(b, b.backlog, b.backlog_at) + backlog_left(b, b.ack_backlog, b.ack_backlog_at) > 0
+end
+
+-- top_up_rates moves whole tokens from the buckets to this gateway's leases.
+local function top_up_rates(rates, results)
   for i = 1, #rates do
-    local update, b = rates[i].update, buckets[i]
-    if update and update.lease_wanted > 0 then
-      local granted = max(0, min(update.lease_wanted, level_beside_share(b)))
-      b.level, results[i].granted = b.level - granted, granted
-      resize_lease(b, granted)
-    end
+    local b = buckets[i]
+    local result = top_up_lease(b, rates[i].lease, is_scarce(b), b.level - b.level % TOKEN)
+    if result then b.level, results[i].lease = b.level - result.granted, result end
   end
 end

@@ -12,16 +12,16 @@ var files embed.FS
 
 // parts lists the script's files in the order in which they are joined. Each may use the locals of those before it.
 var parts = []string{
-	"common.lua", "bucket.lua", "share.lua", "bucket_store.lua", "rates.lua", "names.lua", "slots.lua", "quotas.lua", "main.lua",
+	"common.lua", "leases.lua", "overflow.lua", "bucket.lua", "share.lua", "bucket_store.lua", "rates.lua",
+	"names.lua", "quotas.lua", "slots.lua", "main.lua",
 }
 
 // Source returns the script: the constants and layouts that it has in common with Go, followed by its files.
 func Source() string {
 	var w luaWriter
-	w.linef("local SYNC, ADMIT = %d, %d", Sync, Admit)
 	w.linef("local SKIP, ENFORCE = %d, %d", Skip, Enforce)
 	w.linef("local TOKEN = %d", limit.Token)
-	w.linef("local LEASE_TTL = %d", 2*limit.LeaseLife.Microseconds())
+	w.linef("local MAX_LEASE_TTL, SPEND_TICK = %d, %d", MaxLeaseTTL.Microseconds(), SpendTick.Microseconds())
 	w.linef("local BACKLOG_SECONDS = %d", limit.BacklogSeconds)
 	w.linef("local SHARE_DIVISOR = %d", limit.ShareDivisor)
 	w.linef("local SHARE_LINGER = %d", limit.ShareLinger.Microseconds())

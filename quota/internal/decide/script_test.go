@@ -72,7 +72,7 @@ func newClient(t testing.TB) *redis.Client {
 
 // newKeys returns the keys of a new cluster, followed by more.
 func newKeys(gateway string, more ...string) []string {
-	keys := append((&Keys{"p", "p:" + gateway, "n", "q", "s", "m"}).List(), more...)
+	keys := append((&Keys{"p:all", "p", "p:" + gateway, "n", "q", "s", "m"}).List(), more...)
 	prefix := "test:{" + uuid.NewString() + "}:"
 	for i := range keys {
 		keys[i] = prefix + keys[i]
@@ -96,17 +96,18 @@ func TestStoredValuesKeepTheirLayout(t *testing.T) {
 	call := func(now int64, rate Rate) {
 		rate.PerSecond, rate.Burst, rate.ShareCapacity = 3_000_010, 40e6, 10e6
 		run(t, client, keys, now, Call{
-			Action: Admit, Connected: 1, Gateways: 2, Rates: []Rate{rate}, Month: Quota{Limit: 99, Epoch: 3, Reserved: 8},
+			Admit: true, Connected: 1, Gateways: 2, LeaseTTL: 2e6, Rates: []Rate{rate}, Month: Quota{Limit: 99, Epoch: 3, Reserved: 8},
 		})
 	}
-	call(100, Rate{Mode: Enforce, Amount: 30e6, Update: Update{OpenShare: true, Backlog: 2e6, LeaseSequence: 5, LeaseWanted: 4e6}})
+	call(100, Rate{Mode: Enforce, Amount: 30e6, Update: Update{OpenShare: true, Backlog: 2e6}, Lease: Lease{Sequence: 5, Left: 4e6, Keep: 4e6}})
 	call(111, Rate{Mode: Enforce, Amount: 9e6, Need: 9e6, Ack: true})
 	got, err := client.Eval(t.Context(), `
-		return {cjson.encode(cmsgpack.unpack(redis.call('GET', KEYS[7]))), cjson.encode(cmsgpack.unpack(redis.call('HGET', KEYS[6], 'g')))}`,
+		return {cjson.encode(cmsgpack.unpack(redis.call('GET', KEYS[8]))), cjson.encode(cmsgpack.unpack(redis.call('HGET', KEYS[7], 'g')))}`,
 		keys).StringSlice()
 	want := []string{
 		"[6000016,500055,111,3000010,40000000,2000000,100,2999984,111,17," + // the bucket
 			"7,4000000,2000100,5," + // a lease
+			"-2,0,15000100,100," + // its recall
 			"0,0,76666710,[4,125011,10000000]]", // the producers' share
 		"[7,3,8,60000100]",
 	}
@@ -119,13 +120,13 @@ func TestStoredValuesKeepTheirLayout(t *testing.T) {
 func TestABucketOfAReleasedGatewayIsRead(t *testing.T) {
 	client, keys := newClient(t), newKeys("7", "b")
 	const value = "[6000000,0,111,3000000,40000000,0,0,0,0,0, 0,0,9000000,[4,0,10000000,6000000,111]]"
-	const store = `return redis.call('SET', KEYS[7], cmsgpack.pack(cjson.decode(ARGV[1])))`
+	const store = `return redis.call('SET', KEYS[8], cmsgpack.pack(cjson.decode(ARGV[1])))`
 	if err := client.Eval(t.Context(), store, keys, value).Err(); err != nil {
 		t.Fatal(err)
 	}
 	rate := Rate{PerSecond: 3e6, Burst: 40e6, ShareCapacity: 10e6, Mode: Enforce, Amount: 1e6, Need: 1e6}
 	var r Reply
-	r.Decode(run(t, client, keys, 111, Call{Action: Admit, Connected: 1, Gateways: 1, Rates: []Rate{rate}}))
+	r.Decode(run(t, client, keys, 111, Call{Admit: true, Connected: 1, Gateways: 1, Rates: []Rate{rate}}))
 	if r.Refused || r.Rates[0].Level != 6e6 {
 		t.Errorf("got %+v, want an admission at a level of six", r)
 	}
@@ -136,7 +137,7 @@ func TestARefusalBesideTheShareLeavesNoLastingBacklog(t *testing.T) {
 	client, keys := newClient(t), newKeys("7", "b")
 	call := func(now int64, rate Rate) (r Reply) {
 		rate.PerSecond, rate.Burst, rate.ShareCapacity, rate.Mode = 20e6, 40e6, 10e6, Enforce
-		r.Decode(run(t, client, keys, now, Call{Action: Admit, Connected: 1, Gateways: 1, Rates: []Rate{rate}}))
+		r.Decode(run(t, client, keys, now, Call{Admit: true, Connected: 1, Gateways: 1, Rates: []Rate{rate}}))
 		return r
 	}
 	call(0, Rate{Amount: 40e6, Update: Update{OpenShare: true}})
@@ -150,7 +151,7 @@ func TestARefusalBesideTheShareLeavesNoLastingBacklog(t *testing.T) {
 }
 
 func TestOnlyAWholeReplyIsDecoded(t *testing.T) {
-	data := run(t, newClient(t), newKeys("7", "b"), 1, Call{Rates: []Rate{{PerSecond: 1e6, Burst: 2e6}}, Slot: Slot{ID: 1}})
+	data := run(t, newClient(t), newKeys("7", "b"), 1, Call{Rates: []Rate{{PerSecond: 1e6, Burst: 2e6}}, Slots: Quota{Epoch: 1}})
 	longer := append(data, 0)
 	for n := range len(longer) + 1 {
 		if ok := new(Reply).Decode(longer[:n]); ok != (n == len(data)) {

@@ -33,7 +33,7 @@ end
 
 -- share_covers reports whether the share admits the request.
 local function share_covers(b, rate)
-  return b.share and rate.share_need > 0 and owed_before(b, rate) == 0 and b.share.level + rate.from_lease >= rate.share_need
+  return b.share and rate.share_need > 0 and owed_before(b, rate) == 0 and b.share.level >= rate.share_need
 end
 
 -- level_beside_share is the bucket's level without the tokens of the share.

@@ -18,8 +18,9 @@ type storedBucket struct {
 	Withheld int64 // refill kept back for gateways whose heartbeat is missing
 }
 
-// storedLease holds the tokens that a gateway has taken in advance. The lease of gateway -1 has no tokens, and its Sequence is
-// limit.Bucket.Excess.
+// storedLease is the part of a limit that a gateway may spend without asking. Entries of gateways below 1 have no tokens, and
+// their Sequence holds other data: a storedShare for 0, limit.Bucket.Excess for -1, the time of a recall for -2, and the list of
+// overflow.lua for -3. Releases keep the entries that they do not know until these expire.
 type storedLease struct {
 	Gateway  int64
 	Tokens   int64
@@ -27,7 +28,7 @@ type storedLease struct {
 	Sequence int64 // of its last renewal
 }
 
-// storedShare is an open producers' share. It is stored as a lease of gateway 0, with this array in place of its Sequence.
+// storedShare is an open producers' share.
 type storedShare struct {
 	Level, Remainder int64
 	Capacity         int64

@@ -27,7 +27,7 @@ func batchesOf(calls []*Call) []batch {
 		open = make(map[string]int)
 	}
 	for i, x := range calls {
-		cluster := hashTag(x.Keys[0])
+		cluster := HashTag(x.Keys[0])
 		if at, ok := open[cluster]; ok && runs[at].accepts(x) {
 			runs[at] = append(runs[at], x)
 			continue
@@ -87,8 +87,8 @@ func (r batch) distribute(reply *redis.Cmd) error {
 	return nil
 }
 
-// hashTag is the part of a key by which Redis places it.
-func hashTag(key string) string {
+// HashTag is the part of a key by which Redis places it.
+func HashTag(key string) string {
 	_, tag, _ := strings.Cut(key, "{")
 	tag, _, _ = strings.Cut(tag, "}")
 	return tag

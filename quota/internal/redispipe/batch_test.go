@@ -15,7 +15,7 @@ func TestWaitingCallsShareOneRoundTrip(t *testing.T) {
 	}
 	plain := func(cluster string) *Call { return of(Decide, cluster, FixedArgs) }
 	named := func(cluster string) *Call { return of(Decide, cluster, FixedArgs+2) }
-	other := func(cluster string) *Call { return of(Slots, cluster, FixedArgs) }
+	other := func(cluster string) *Call { return of(Month, cluster, FixedArgs) }
 	for _, test := range []struct {
 		name  string
 		calls []*Call

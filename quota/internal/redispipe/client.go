@@ -238,6 +238,23 @@ func (c *connection) EvictionPolicy(ctx context.Context) (string, error) {
 	return policy, err
 }
 
+// Listen passes each message of a channel to receive. It returns when ctx ends, the subscription fails, or no message has arrived
+// for the given time, since a broken connection can look like a quiet one.
+func (c *connection) Listen(ctx context.Context, channel string, silence time.Duration, receive func(string)) {
+	subscription := c.Client().Subscribe(ctx, channel)
+	defer subscription.Close()
+	defer context.AfterFunc(ctx, func() { _ = subscription.Close() })()
+	for {
+		reply, err := subscription.ReceiveTimeout(ctx, silence)
+		if err != nil {
+			return
+		}
+		if message, ok := reply.(*redis.Message); ok {
+			receive(message.Payload)
+		}
+	}
+}
+
 func (c *connection) disconnect() error {
 	err := c.client.Close()
 	if client := c.detected.Load(); client != nil {

@@ -4,7 +4,8 @@
 -- ARGV  a time in microseconds of Redis's clock, or "" for TIME; how long before that the measurement was requested; its bytes;
 --       the plan's limit, or -1
 --
--- It blocks pushes at the limit, and unblocks them at 90 % of it. It ignores a measurement that is older than the last.
+-- It blocks pushes at the limit, and unblocks them at 90 % of it. Near the limit it recalls the leases, which add up to at
+-- most 1/64 of it. It ignores a measurement that is older than the last.
 
 local floor = math.floor
 local TICK, DAY_MS = 1e4, 86400e3 -- as in the decision script
@@ -40,4 +41,5 @@ elseif usage <= floor(limit / 100) * 90 + floor(limit % 100 * 90 / 100) then
 end
 redis.call('HSET', KEYS[1], 'at', digits(at), 'measured', digits(measured), 'total', digits(usage), 'blocked', blocked, 'most', digits(limit))
 redis.call('PEXPIRE', KEYS[1], DAY_MS)
+if limit >= 0 and usage >= limit - limit / 64 then redis.pcall('PUBLISH', string.match(KEYS[1], '^[^{]*') .. 'recalls', KEYS[1]) end
 return {1}

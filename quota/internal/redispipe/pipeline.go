@@ -31,8 +31,6 @@ type Call struct {
 	Keys   []string
 	Args   []any
 
-	// Prepare, if set, fills in the call just before it is sent. Returning false cancels it.
-	Prepare func(*Call) bool
 	// Then, if set, is called when the call has ended.
 	Then func(*Call)
 	Done chan struct{} // closed when answered; nil when nobody waits
@@ -161,21 +159,10 @@ func (p *Pipeline) drain(l *lane) {
 func (p *Pipeline) roundTrip(l *lane) {
 	l.mu.Lock()
 	n := min(len(l.queue), maxPipeline)
-	batch := append([]*Call(nil), l.queue[:n]...)
+	calls := append([]*Call(nil), l.queue[:n]...)
 	l.queue = append(l.queue[:0], l.queue[n:]...)
 	l.mu.Unlock()
 
-	calls := batch[:0:n]
-	for _, x := range batch {
-		if x.Prepare == nil || x.Prepare(x) {
-			calls = append(calls, x)
-		} else {
-			x.finish()
-		}
-	}
-	if len(calls) == 0 {
-		return
-	}
 	began := time.Now()
 	err := p.exchange(calls)
 	if p.Observe != nil {

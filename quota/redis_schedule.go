@@ -1,0 +1,88 @@
+package quota
+
+import "time"
+
+// schedule has tend visit a locked ledger at time t. Until then its leases and waiting polls cost nothing.
+func (f *fleet) schedule(l *ledger, t int64) {
+	s := l.sync
+	if earlier(s.scheduledAt, t) == s.scheduledAt {
+		return
+	}
+	s.scheduledAt = t
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	round := t / tendEvery.Nanoseconds()
+	f.rounds[round] = append(f.rounds[round], l)
+}
+
+// A round of tend sends a limited number of calls, since a long queue of them would exceed redis.budget.
+const (
+	tendEvery      = 50 * time.Millisecond
+	callsPerRound  = 64
+	roundsPerQueue = 50 // a long queue may send this part of itself instead
+)
+
+// tend visits the ledgers that are due.
+func (f *fleet) tend(now time.Time) {
+	t := f.limiter.at(now)
+	f.mu.Lock()
+	for round, ledgers := range f.rounds {
+		if round <= t/tendEvery.Nanoseconds() {
+			f.due = append(f.due, ledgers...)
+			delete(f.rounds, round)
+		}
+	}
+	f.mu.Unlock()
+	if decides := f.decides(); decides != f.decided {
+		f.decided = decides
+		f.restateAll()
+	}
+	for calls := max(callsPerRound, len(f.due)/roundsPerQueue); calls > 0 && len(f.due) > 0; f.due = f.due[1:] {
+		if f.visit(f.due[0], t) {
+			calls--
+		}
+	}
+}
+
+// visit sends what is due for a ledger, and reports whether that took a call.
+func (f *fleet) visit(l *ledger, t int64) (sent bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.sync
+	if s == nil || s.mirrors && !f.decides() { // a ledger without requests need not enter degraded mode
+		return false
+	}
+	s.scheduledAt = never
+	if restates := f.restates.Load(); s.restated != restates {
+		s.restated = restates
+		l.restate()
+	}
+	f.syncMode(l, t)
+	return f.sync(l, t)
+}
+
+// restateAll schedules all clusters to report what they hold, after Redis may have lost data or the terms of leases have changed.
+func (f *fleet) restateAll() {
+	f.restates.Add(1)
+	f.due = nil
+	for i := range f.limiter.shards {
+		for _, l := range f.limiter.shards[i].all() {
+			f.due = append(f.due, l)
+		}
+	}
+}
+
+// restate makes a locked ledger's leases, parked polls and usage due.
+func (l *ledger) restate() {
+	acc, s := &l.acc, l.sync
+	l.recall("")
+	if acc.active[limitParked] && len(acc.parked) > 0 {
+		s.slots.reportAt = immediately
+	}
+	if s.storage.reportAt != never {
+		s.storage.reportAt = immediately
+	}
+	if acc.active[limitMonth] && acc.month.Own > 0 {
+		s.month.reportAt = immediately
+	}
+}
