@@ -14,6 +14,7 @@ func (w *world) alternate(ctx context.Context, g *group) (stop func() error, err
 		return nil, err
 	}
 	other.sdkSource = w.againstSource
+	other.seed, other.soakRate, other.redisBudget = w.seed, w.soakRate, w.redisBudget
 	theirs := other.groups()[slices.Index(groupNames, g.name)]
 	stop = func() (err error) {
 		if theirs.finish != nil {
