@@ -2,6 +2,7 @@ package quota
 
 import (
 	"hash/maphash"
+	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -10,6 +11,7 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/waitlist"
+	"github.com/queengate/queengate/wire"
 )
 
 // account holds one cluster's balances: what it has used and may still use. Its ledger's mutex guards it.
@@ -137,6 +139,11 @@ func (acc *account) perGateway(whole int64) int64 {
 		return 0
 	}
 	return max(1, whole/acc.gateways)
+}
+
+// shareText is the end of the message of a refusal by that share.
+func (acc *account) shareText() string {
+	return "; it enforces 1/" + strconv.FormatInt(acc.gateways, 10) + wire.GatewayShare
 }
 
 // split reduces rates and levels to a 1/n share. Going back to 1 assumes that the other gateways have the same

@@ -494,3 +494,22 @@ func TestAFloodIsRefusedFromMemoryUntilThePlanIsEdited(t *testing.T) {
 	l.pass(10 * time.Millisecond)
 	l.mustSend(l.gateways[1], push(2))
 }
+
+func TestAFloodExchangesItsWaitlistTenTimesASecond(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, messageRate(0.001, 1))
+	flood := func() {
+		for range 1000 {
+			l.now = l.now.Add(time.Millisecond)
+			req := push(1)
+			req.Fingerprint = l.random.Uint64() | 1
+			_, _ = l.send(l.gateways[0], req, stored)
+		}
+	}
+	flood()
+	before := l.roundTrips()
+	flood()
+	if calls := l.roundTrips() - before; calls > 12 {
+		t.Errorf("a second with 1,000 refusals took %v calls", calls)
+	}
+}

@@ -72,6 +72,16 @@ func (f *fleet) restateAll() {
 	}
 }
 
+// returnAll returns all leases and reports all usage, before the gateway stops.
+func (f *fleet) returnAll(now time.Time) {
+	f.terms.Store(noLeases)
+	f.restateAll()
+	for len(f.due) > 0 && f.decides() {
+		f.tend(now)
+		f.pipe.Wait()
+	}
+}
+
 // restate makes a locked ledger's leases, parked polls and usage due.
 func (l *ledger) restate() {
 	acc, s := &l.acc, l.sync

@@ -156,3 +156,40 @@ func TestAListingFreesANameThatATimeoutLeftReserved(t *testing.T) {
 		})
 	}
 }
+
+func TestARefusalWithoutRedisNamesTheShare(t *testing.T) {
+	t.Parallel()
+	const share = "; it enforces 1/2 of the plan while the gateways cannot share limits through Redis"
+	for want, test := range map[string]struct {
+		plan func(*plans.Limits)
+		req  *Request
+	}{
+		"this gateway's share of the cluster's message rate of 5 per second (burst 50) is used up": {messageRate(5, 50), push(20)},
+		"this gateway's 1 of the plan's 2 long-poll slots are taken":                               {pollLimit(2), waitingPop(start.Add(time.Hour))},
+		"60 of 100 bytes are used, and this gateway's share of the remainder is too small":         {retained(100), bytesOf(60)},
+	} {
+		g, c := twoGateways(t, true)[0], clusterWith(test.plan)
+		timeOut(g)
+		admit(t, g, c, test.req, start)
+		if _, _, err := g.Admit(c, test.req, start); err == nil || err.Detail != want+share {
+			t.Errorf("got %v, want %q", err, want+share)
+		}
+	}
+}
+
+// This is how a flooded fleet can admit a request a few milliseconds early: the gateway's share has a token when the bucket has none.
+func TestALateReplyCanAdmitEarlyAndIsDebited(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	limiters, c := twoGateways(t, true), clusterWith(requestRate(20, 30))
+	slow, other := limiters[0], limiters[1]
+	admitAll(slow, c, start)
+	timeOut(slow)
+	if early := admitAll(other, c, start.Add(120*ms)) + admitAll(slow, c, start.Add(120*ms)); early != 3 {
+		t.Fatalf("%d requests were admitted after 120 ms, want the third 30 ms early", early)
+	}
+	reconnect(start.Add(120*ms), slow)
+	if later := admitAll(slow, c, start.Add(200*ms)); later != 1 {
+		t.Errorf("%d more were admitted after 200 ms, want 1, which makes the plan's 4", later)
+	}
+}

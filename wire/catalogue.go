@@ -215,6 +215,9 @@ type Limit struct {
 	ResetSeconds float64 // until the refused request would fit; 0 when time does not cure it
 }
 
+// GatewayShare ends the message of a refusal by one gateway's share of a limit, which the plan itself might have allowed.
+const GatewayShare = " of the plan while the gateways cannot share limits through Redis"
+
 // Error is a verdict a caller can act on. Any depth may return one; every other error is rendered as Internal with
 // no detail. The zero Detail means the code's default text. Values are immutable once returned.
 type Error struct {

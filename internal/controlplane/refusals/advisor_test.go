@@ -25,3 +25,11 @@ func TestAdviceOffersAPlanThatTheTenantCanChoose(t *testing.T) {
 	w.exec(`SELECT queengate.set_limit_override(id, '{"max_retained_bytes": 5}') FROM queengate.clusters`)
 	want(operator)
 }
+
+func TestAdviceForAGatewaysShareNamesRedisInsteadOfThePlan(t *testing.T) {
+	message := "this gateway's share of the cluster's message rate is used up; it enforces 1/2" + wire.GatewayShare
+	r := wire.Refusal{Code: wire.RateLimited, Message: message, Plan: "free", Limit: &wire.RefusedLimit{Name: "msgs", Limit: 5}}
+	if got := fix(&r, "pro"); !strings.Contains(got, "restore Redis") || strings.Contains(got, "plan pro") {
+		t.Errorf("got %q", got)
+	}
+}

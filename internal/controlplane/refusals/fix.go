@@ -3,6 +3,7 @@ package refusals
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -59,6 +60,10 @@ func fix(r *wire.Refusal, upgrade string) string {
 	general := cmp.Or(tokenFixes[r.Reason], codeFixes[r.Code], retryFixes[r.Code.Retry()])
 	if r.Limit == nil {
 		return general
+	}
+	if strings.Contains(r.Message, wire.GatewayShare) {
+		return "Retry after Retry-After. This gateway enforces only its share of the plan, so a larger plan is not the remedy. " +
+			"Ask the operator to restore Redis, or to give all gateways the same redis.url."
 	}
 	d, inPlan := plans.Define(r.Limit.Name)
 	advice := cmp.Or(d.Advice, limitFixes[r.Limit.Name], general)
