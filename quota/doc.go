@@ -37,7 +37,8 @@
 //
 //   - Balances are kept in this process or, WithFleet, in Redis (redis_*.go over internal/decide and internal/redispipe).
 //     backend.go lists the steps of a request that differ between the two. Both run the same rules, so errors and waits are
-//     identical. While Redis is unavailable, a gateway is in degraded mode and enforces its 1/N share of each plan.
+//     identical. redis_lease.go lets most requests avoid Redis. While Redis is unavailable, a gateway is in degraded mode and
+//     enforces its 1/N share of each plan.
 //   - load.go loads the names, storage and monthly usage that a cluster already has.
 //   - internal/limit has the arithmetic of buckets and counts, internal/waitlist that of retries, and internal/monthly
 //     saves monthly usage.

@@ -90,6 +90,9 @@ func TestSlotsAreRestoredAfterRedisLosesItsData(t *testing.T) {
 	server.Do("FLUSHALL")
 	now := start.Add(beatEvery)
 	reconnect(now, a)
+	if drift, repairs := value(t, a.fleet().stats.drift), value(t, a.fleet().stats.repairs); drift != -300 || repairs != 1 {
+		t.Errorf("a drift of %v and %v repairs, want -300 and 1", drift, repairs)
+	}
 	refused(t, b, c, waitingPop(start.Add(time.Hour)), now, wire.RateLimited, plans.LimitParked)
 }
 

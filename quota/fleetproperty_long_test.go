@@ -24,11 +24,7 @@ func TestAFleetAdmitsThePlanAndAllOfIt(t *testing.T) {
 	eachFleet(t, false, func(t *testing.T, r *fleetRun) {
 		r.plan(400, 400)
 		r.run(6 * time.Second)
-		least := 0.99
-		if r.limiters[0].fleet().leases {
-			least = 0.95
-		}
-		r.checkAdmitted(0, least)
+		r.checkAdmitted(0, 0.99)
 	})
 }
 

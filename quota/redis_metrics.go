@@ -14,6 +14,8 @@ type fleetStats struct {
 	trips                *prometheus.CounterVec
 	seconds, calls       prometheus.Histogram
 	losses               prometheus.Counter
+	drift                prometheus.Gauge
+	repairs              prometheus.Counter
 }
 
 func (f *fleet) registerMetrics(reg prometheus.Registerer) {
@@ -30,6 +32,8 @@ func (f *fleet) registerMetrics(reg prometheus.Registerer) {
 		"Time of a round trip to Redis.", []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05})
 	s.calls = metric.Histogram(reg, "queengate_quota_redis_trip_calls", "Calls that shared a round trip.", prometheus.ExponentialBuckets(1, 2, 8))
 	s.losses = metric.Counter(reg, "queengate_quota_redis_losses_total", "Redis outages.")
+	s.drift = metric.Gauge(reg, "queengate_quota_slots_drift", "Poll slots in Redis minus actual polls, for the last cluster checked.")
+	s.repairs = metric.Counter(reg, "queengate_quota_slots_repairs_total", "Resynchronizations of a cluster's poll slots with Redis.")
 }
 
 // observe records a round trip.

@@ -47,7 +47,6 @@ func (s *syncState) adjustReserved(a *Admission, sign int64) {
 // the month, which keeps their mirrors current.
 func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 	acc, s := &l.acc, l.sync
-	acc.month.Roll(call.now, acc.limits.Zone)
 	if s.monthOf != acc.month.Month {
 		s.monthOf, s.month, s.monthSaved = acc.month.Month, reservation{lease: lease{demand: s.month.lease.demand}}, 0
 	}
@@ -104,6 +103,9 @@ func (f *fleet) mirrorQuotas(l *ledger, call *scriptCall) {
 	acc, s := &l.acc, l.sync
 	if r := &call.reply.Slots; call.Slots.Limited() {
 		acc.otherPolls = otherPolls{count: r.Taken, deadline: call.t + r.UntilFree*int64(time.Microsecond)}
+		if f.stats.drift.Set(float64(r.Drift)); r.Drift != 0 {
+			f.stats.repairs.Inc()
+		}
 	}
 	if r := &call.reply.Storage; call.Storage.Limited() {
 		storage, wasBlocked := &acc.storage, acc.storage.Blocked

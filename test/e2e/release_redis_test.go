@@ -3,11 +3,15 @@
 package e2e
 
 import (
+	"bytes"
+	"fmt"
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
@@ -40,5 +44,61 @@ func TestReleasedGatewaySharesRedis(t *testing.T) {
 	}
 	for turn := range 2 {
 		push(turn, "a").shows(t, http.StatusTooManyRequests, "message rate")
+	}
+}
+
+// A released gateway answers no recall. Beside it, leases must be short and poll slots must be counted one by one.
+func TestReleasedGatewayIsNotRefusedBecauseOfLeases(t *testing.T) {
+	rel := lastRelease(t)
+	s := stack.New(t, stack.Options{Gateways: 2, Redis: true, Env: []string{"QUEENGATE_REDIS_BUDGET=5s"}})
+	released, current := s.Gateways[0], s.Gateways[1]
+	released.Binary = rel.server()
+	db, err := pgx.Connect(t.Context(), s.DSN)
+	noError(t, err)
+	defer db.Close(t.Context())
+	const burst, slots = 200, 20
+	limits := fmt.Sprintf(`{"max_msgs_per_sec":0.001,"msgs_burst":%d,"max_parked_pops":%d}`, burst, slots)
+	_, err = db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, $2::jsonb)`, s.Cells[0].ClusterID, limits)
+	noError(t, err)
+	s.Start(t)
+	ask := func(g *stack.Server, method, path, body string) reply {
+		return plainRequest(t, method, "http://"+g.Addr+"/api/v1/"+path, "Bearer "+s.Cells[0].Key, body)
+	}
+	shows := func(g *stack.Server, path, text string) {
+		testkit.Eventually(t, time.Minute, path+" shows "+text, func() bool {
+			return bytes.Contains(plainRequest(t, "GET", "http://"+g.Ops+path, "", "").body, []byte(text))
+		})
+	}
+	shows(current, "/healthz", "2 gateways lease their limits, with short leases")
+
+	const poll = "pop/queue/empty?wait=true&timeout=60000"
+	for i := range slots {
+		g := s.Gateways[1-2*i/slots] // the current gateway first, which would lease more than it uses
+		req, _ := http.NewRequestWithContext(t.Context(), "GET", "http://"+g.Addr+"/api/v1/"+poll, nil)
+		req.Header.Set("Authorization", "Bearer "+s.Cells[0].Key)
+		go func() {
+			if resp, err := http.DefaultClient.Do(req); err == nil {
+				_ = resp.Body.Close()
+			}
+		}()
+		shows(g, "/metrics", fmt.Sprintf("queengate_quota_parked_polls %d\n", i%(slots/2)+1))
+	}
+	for _, g := range s.Gateways {
+		ask(g, "GET", poll, "").shows(t, http.StatusTooManyRequests, "long-poll slots")
+	}
+
+	const item = `{"items":[{"queue":"a","payload":1}]}`
+	for range burst / 2 {
+		ask(current, "POST", "push", item).shows(t, http.StatusCreated)
+	}
+	admitted := burst / 2
+	testkit.Eventually(t, 5*time.Second, "the released gateway gets the rest, sooner than a long lease would return", func() bool {
+		for ask(released, "POST", "push", item).status == http.StatusCreated {
+			admitted++
+		}
+		return admitted >= burst
+	})
+	if r := ask(current, "POST", "push", item); admitted != burst || r.status != http.StatusTooManyRequests {
+		t.Errorf("%d messages were admitted, and the next got %d; the burst is %d", admitted, r.status, burst)
 	}
 }

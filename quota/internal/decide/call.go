@@ -212,5 +212,6 @@ type QuotaReply struct {
 	Blocked   bool  // storage only: pushes are blocked until the usage falls
 	OwnUsage  int64 // month only: this gateway's part of the usage
 	UntilFree int64 // poll slots only: until the first deadline at another gateway
+	Drift     int64 // what Redis had reserved for this gateway, less Quota.Reserved, if it has replaced that
 	Lease     LeaseReply
 }

@@ -64,9 +64,11 @@ end
 -- update_reservation applies the reported change. A reservation of an earlier epoch may have missed changes, so it is replaced.
 local function update_reservation(q, quota)
   if quota.lease then renew_lease(q, quota.lease) end
+  q.drift = 0
   if q.epoch == quota.epoch then
     if quota.reserved_change ~= 0 then q.reserved, q.dirty = max(0, q.reserved + quota.reserved_change), true end
   elseif q.epoch or quota.reserved > 0 then
+    q.drift = q.reserved + quota.reserved_change - quota.reserved
     q.reserved, q.epoch, q.dirty = quota.reserved, quota.epoch, true
   end
 end
@@ -106,7 +108,7 @@ local function check_quota(q, quota, lacks_room)
   local leased_by_others = over and 0 or q.leased - (q.own_lease and q.own_lease.tokens or 0)
   return {
     over = over, known = q.known_at, taken = q.usage + max(0, q.reserved_by_others - leased_by_others),
-    blocked = q.blocked, own_usage = q.own_usage, until_free = q.until_free or 0, lease = false,
+    blocked = q.blocked, own_usage = q.own_usage, until_free = q.until_free or 0, drift = q.drift, lease = false,
   }
 end
 
