@@ -14,7 +14,8 @@ import (
 // maxConnIdle is well below the time after which a gateway closes an idle connection.
 const maxConnIdle = 20 * time.Second
 
-var errRefused = errors.New("refused with 429 or 503")
+// errRefused is a response that a client would retry.
+var errRefused = errors.New("refused")
 
 // balancer sends each request to a random gateway. All clusters share its connections, as behind an HTTP load balancer.
 type balancer struct {
@@ -62,8 +63,8 @@ func (p *connPool) send(ctx context.Context, dst, request []byte) ([]byte, error
 		return nil, err
 	}
 	defer p.put(c)
-	if status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
-		return nil, errRefused
+	if status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
+		return nil, fmt.Errorf("%w: %d %s", errRefused, status, body)
 	}
 	if status >= 300 {
 		return nil, fmt.Errorf("%d %s", status, body)

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -44,7 +45,9 @@ func (r *fleetResult) check(c fleetCase) error {
 	return nil
 }
 
-func mixedFigures(r *fleetResult) []figure { return append(r.redisFigures(0, 0), r.clientFigures()...) }
+func mixedFigures(r *fleetResult) []figure {
+	return slices.Concat(r.redisFigures(0, 0), []figure{r.memoryFigure()}, r.clientFigures())
+}
 
 func steadyFigures(r *fleetResult) []figure {
 	return append(r.redisFigures(maxWaitingPercent, maxScriptsPerRequest), r.clientFigures()...)
@@ -62,7 +65,7 @@ func idleFigures(r *fleetResult) []figure {
 	clusterMinutes := r.clusters * r.took.Minutes()
 	return []figure{
 		{name: "scripts per cluster and minute", unit: "calls", value: r.scripts / clusterMinutes},
-		{name: "Redis CPU per cluster and minute", unit: "µs", value: 1e6 * r.redisSeconds / clusterMinutes},
+		{name: "Redis CPU per cluster and minute", unit: "ms", value: 1e3 * r.redisSeconds / clusterMinutes},
 		{name: "requests per cluster and minute", unit: "calls", value: r.requests / clusterMinutes},
 		r.memoryFigure(),
 	}
@@ -75,7 +78,6 @@ func (r *fleetResult) redisFigures(waitingGoal, scriptsGoal float64) []figure {
 		{"scripts per request", "calls", r.scripts / r.requests, scriptsGoal, scriptsGoal},
 		{name: "Redis CPU per request", unit: "µs", value: 1e6 * r.redisSeconds / r.requests},
 		{name: "requests per Redis core", unit: "1,000/s", value: r.requests / r.redisSeconds / 1000},
-		r.memoryFigure(),
 		{name: "requests decided in degraded mode", unit: "%", value: 100 * r.local / r.decided()},
 	}
 }
@@ -87,7 +89,7 @@ func (r *fleetResult) memoryFigure() figure {
 func (r *fleetResult) clientFigures() []figure {
 	return []figure{
 		{name: "requests", unit: "1,000/s", value: r.rate() / 1000},
-		{name: "requests refused with 429 or 503", unit: "%", value: 100 * r.refused / r.requests},
+		{name: "requests refused with 429, 503 or 504", unit: "%", value: 100 * r.refused / r.requests},
 		{name: "p50 of pushes and acks", unit: "ms", value: ms(r.p50)},
 		{name: "p99 of pushes and acks", unit: "ms", value: ms(r.p99)},
 	}

@@ -13,8 +13,8 @@ import (
 
 const (
 	fleetQueue        = "orders"
+	fleetPop          = "/api/v1/pop/queue/" + fleetQueue + "?batch=100"
 	fleetSetUpWorkers = 32
-	fleetRampUp       = 5 * time.Second // over which the workers start
 	refusalPause      = 250 * time.Millisecond
 )
 
@@ -43,31 +43,42 @@ func newFleetLoad(f *fleetSystem) *fleetLoad {
 	return l
 }
 
-// createQueues pushes one message for each cluster through each gateway, so that both know its queue and partition.
 func (l *fleetLoad) createQueues(ctx context.Context) error {
-	return workers(fleetSetUpWorkers, func(worker int) error {
-		for i := worker; i < len(l.clients); i += fleetSetUpWorkers {
-			push := l.clients[i].pushRequest(fleetQueue, 1)
-			for _, gateway := range l.pools {
-				err := retryRefused(ctx, func() error {
-					_, err := gateway.send(ctx, nil, push.next(time.Now()))
-					return err
-				})
-				if err != nil {
-					return fmt.Errorf("first push: %w", err)
-				}
-			}
+	return workers(fleetSetUpWorkers, func(worker int) (err error) {
+		for i := worker; i < len(l.clients) && err == nil; i += fleetSetUpWorkers {
+			err = l.createQueue(ctx, l.clients[i])
 		}
-		return nil
+		return err
 	})
 }
 
-// offerDemand starts the clients of every cluster, which run until ctx ends or a request fails.
-func (l *fleetLoad) offerDemand(ctx context.Context, g *errgroup.Group) {
+// createQueue pushes through each gateway, so that both know the queue and partition. It leaves a worker no backlog.
+func (l *fleetLoad) createQueue(ctx context.Context, c fleetClient) error {
+	send := func(gateway *connPool, request []byte) error {
+		return retryRefused(ctx, func() error {
+			_, err := gateway.send(ctx, nil, request)
+			return err
+		})
+	}
+	push := c.pushRequest(fleetQueue, 1)
+	for _, gateway := range l.pools {
+		if err := send(gateway, push.next(time.Now())); err != nil {
+			return err
+		}
+	}
+	if !c.worker {
+		return nil
+	}
+	return send(l.pools[0], c.get(fleetPop+"&wait=false&autoAck=true"))
+}
+
+// offerDemand starts the clients of every cluster, which run until ctx ends or a request fails. The workers start within rampUp.
+func (l *fleetLoad) offerDemand(ctx context.Context, g *errgroup.Group, rampUp time.Duration) {
 	seeds := rand.New(rand.NewPCG(l.seed, 1))
 	newRandom := func() *rand.Rand { return rand.New(rand.NewPCG(seeds.Uint64(), 0)) }
 	for _, c := range l.clients {
-		pushTimes, popTimes, phase := newRandom(), newRandom(), seeds.Float64()
+		pushTimes, popTimes := newRandom(), newRandom()
+		delay := time.Duration(seeds.Int64N(int64(rampUp)))
 		g.Go(func() error {
 			push := c.pushRequest(fleetQueue, 1)
 			return atRandomTimes(ctx, pushTimes, c.pushes, func() error { return l.sendTimed(ctx, push.next(time.Now())) })
@@ -80,7 +91,7 @@ func (l *fleetLoad) offerDemand(ctx context.Context, g *errgroup.Group) {
 			})
 		})
 		if c.worker {
-			g.Go(func() error { return l.consume(ctx, c, phase) })
+			g.Go(func() error { return l.consume(ctx, c, delay) })
 		}
 	}
 }
@@ -99,16 +110,12 @@ func atRandomTimes(ctx context.Context, random *rand.Rand, perSecond float64, se
 	return nil
 }
 
-// consume long-polls and acknowledges. phase, between 0 and 1, delays the start and shortens the polls until one is empty,
-// so that the polls of idle workers do not all end together.
-func (l *fleetLoad) consume(ctx context.Context, c fleetClient, phase float64) error {
-	if err := settle(ctx, time.Duration(phase*float64(fleetRampUp))); err != nil {
+// consume long-polls and acknowledges, after a delay that keeps the polls of idle workers from all ending together.
+func (l *fleetLoad) consume(ctx context.Context, c fleetClient, delay time.Duration) error {
+	if err := settle(ctx, delay); err != nil {
 		return err
 	}
-	poll := func(timeout time.Duration) []byte {
-		return c.get(fmt.Sprintf("/api/v1/pop/queue/%s?batch=100&wait=true&timeout=%d", fleetQueue, max(1, timeout.Milliseconds())))
-	}
-	pop := poll(time.Duration(phase * float64(idlePollTimeout-fleetRampUp)))
+	pop := c.get(fmt.Sprint(fleetPop, "&wait=true&timeout=", idlePollTimeout.Milliseconds()))
 	var got delivery
 	var body []byte
 	for {
@@ -123,7 +130,6 @@ func (l *fleetLoad) consume(ctx context.Context, c fleetClient, phase float64) e
 			return err
 		}
 		if len(got.messages) == 0 {
-			pop = poll(idlePollTimeout)
 			continue
 		}
 		ack := c.post("/api/v1/ack/batch", got.appendAckBatch(nil, ""))

@@ -81,12 +81,12 @@ func (f *fleetSystem) measure(ctx context.Context, d time.Duration) (*fleetResul
 		return nil, err
 	}
 	if err := l.createQueues(ctx); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("create queues: %w", err)
 	}
 	if f.saturate {
 		l.saturate(ctx, g)
 	} else {
-		l.offerDemand(ctx, g)
+		l.offerDemand(ctx, g, min(f.warmUp/2, idlePollTimeout))
 	}
 	var r *fleetResult
 	measured := errors.New("the measurement is complete") // as the group's first error, it ends the clients
