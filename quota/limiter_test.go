@@ -230,24 +230,31 @@ func TestRefusalsSayWhatTheLimitIs(t *testing.T) {
 	}
 }
 
-func TestSnapshot(t *testing.T) {
+func TestStatusShowsTheLevelsAndTheUsage(t *testing.T) {
 	t.Parallel()
 	names := new(fakeLister)
 	names.set(Pair{"a", "1"}, Pair{"a", "2"})
 	g := testLimiter(WithNameLister(names))
-	c := loaded(t, g, clusterWith(limits(requestRate(10, 20), messageRate(1, 10), counted(5, 5), retained(100))))
+	c := loaded(t, g, clusterWith(limits(requestRate(10, 20), messageRate(1, 10), counted(5, 5), retained(100), pollLimit(5), allowance(9))))
 	g.Measured(c, Usage{RetainedBytes: 40, ComputedAt: start})
 	g.Settle(admit(t, g, c, push(2, Pair{"b", "1"}), start), Outcome{Stored: true, StoredBytes: 6}, start)
 	admit(t, g, c, waitingPop(start.Add(time.Second)), start)
 	if _, _, err := g.Admit(c, push(9), start); err == nil {
 		t.Fatal("admitted")
 	}
-	want := Levels{
-		Requests: &BucketLevel{PerSecond: 10, Burst: 20, Level: 18},
-		Messages: &BucketLevel{PerSecond: 1, Burst: 10, Level: 8, Promised: 1},
-		Parked:   1, Queues: new(2), FullestQueue: new(2), RetainedBytes: 46, MeasuredAt: &start, MonthMessages: 2, Open: 1,
+	want := map[limitID]any{
+		limitRequests: BucketLevel{PerSecond: 10, Burst: 20, Level: 18}, limitMessages: BucketLevel{PerSecond: 1, Burst: 10, Level: 8},
+		limitParked: int64(1), limitQueues: int64(2), limitPartitions: int64(2), limitStorage: int64(46), limitMonth: int64(2),
 	}
-	if diff := cmp.Diff(want, g.Snapshot(c, start)); diff != "" {
+	got := map[limitID]any{}
+	for i, status := range g.Status(t.Context(), c, start).Limits {
+		if status.Bucket != nil {
+			got[limitID(i)] = *status.Bucket
+		} else if status.Used != nil {
+			got[limitID(i)] = *status.Used
+		}
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("-want +got:\n%s", diff)
 	}
 }
@@ -393,7 +400,7 @@ func TestConcurrentUse(t *testing.T) {
 				case 2:
 					g.Resync(c)
 				case 3:
-					g.Snapshot(c, now)
+					g.Status(t.Context(), c, now)
 				case 4:
 					g.Measured(c, Usage{RetainedBytes: 1, ComputedAt: now})
 				}

@@ -9,7 +9,12 @@ import (
 )
 
 // sharedLimits are the limits that Redis counts as amounts, and that a gateway can lease.
-var sharedLimits = append(ratesWhere(func(limitID) bool { return true }), limitParked, limitStorage, limitMonth)
+var sharedLimits = func() (ids []limitID) {
+	for i := range limitRates {
+		ids = append(ids, i)
+	}
+	return append(ids, limitParked, limitStorage, limitMonth)
+}()
 
 // redisChecks lists the limits of a request that Redis must check.
 type redisChecks struct {

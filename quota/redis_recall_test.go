@@ -96,7 +96,7 @@ func TestLeasesAreReturnedWhenAGatewayWithoutRecallsJoins(t *testing.T) {
 	for range 10 {
 		l.mustSend(g, waitingPop(l.now.Add(time.Hour)))
 	}
-	if slots := client.ZCard(t.Context(), keys.ownSlots).Val(); slots != 10 {
+	if slots := client.ZCard(t.Context(), keys.OwnSlots).Val(); slots != 10 {
 		t.Errorf("0.11.0 would count %d slots, want the 10 parked polls", slots)
 	}
 	if a := l.mustSend(g, push(1)); a.leased {

@@ -60,20 +60,20 @@ func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 	}
 
 	if needs(limitParked, &s.slots, call.Predecessor != 0) {
-		call.Slots = f.newQuota(call, l, limitParked, &s.slots, s.keys.slots, int64(len(acc.parked)))
+		call.Slots = f.newQuota(call, l, limitParked, &s.slots, s.keys.Slots, int64(len(acc.parked)))
 		call.Slots.UntilFree = (24 * time.Hour).Microseconds()
 		if deadline, ok := acc.parked.earliest(); ok {
 			call.Slots.UntilFree = time.Duration(max(0, deadline-call.t)).Microseconds()
 		}
 	}
 	if storage := &acc.storage; needs(limitStorage, &s.storage, !call.background || s.storage.change != 0) {
-		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.storage, storage.Reserved)
+		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.Storage, storage.Reserved)
 		call.Storage.StoredBytes, call.Storage.StoredAge = storage.Unreported, time.Duration(call.t-storage.UnreportedAt).Microseconds()
 		call.Storage.MinUsage, call.Storage.Block = storage.Least, storage.PendingBlock
 		storage.Unreported = 0
 	}
 	if month := &acc.month; needs(limitMonth, &s.month, !call.background || s.month.change != 0) {
-		call.Month = f.newQuota(call, l, limitMonth, &s.month, s.keys.monthPrefix+s.monthOf.String(), month.Reserved)
+		call.Month = f.newQuota(call, l, limitMonth, &s.month, s.keys.Month+s.monthOf.String(), month.Reserved)
 		if month.Known {
 			call.Month.OwnUsage, call.Month.MinUsage = month.Own, s.monthSaved
 		}

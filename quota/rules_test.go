@@ -70,7 +70,7 @@ func TestEveryRuleIsRefunded(t *testing.T) {
 		flushRefunds(g)
 		g.Settle(admit(t, g, c, byRules(push(3), rules...), start), Outcome{}, start)
 		_ = refused(t, g, c, byRules(pop(), rules[1]), start, wire.RateLimited, plans.LimitKeyRequests)
-		if open := g.(*Limiter).Snapshot(c, start).Open; open != 0 {
+		if open := g.(*Limiter).shard(c.ID).all()[c.ID].acc.open; open != 0 {
 			t.Errorf("%d admissions are still open", open)
 		}
 	})

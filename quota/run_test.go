@@ -127,7 +127,7 @@ func numbers(answer any) string {
 		return fmt.Sprint(answer)
 	}
 	var all []int64
-	for p := redispipe.Packed(text); len(all) < p.Len(); {
+	for p := redispipe.Packed(text); len(all) < len(p)/8; {
 		all = append(all, p.At(len(all)))
 	}
 	return fmt.Sprint(all)

@@ -50,7 +50,7 @@ func TestReleasedGatewaySharesRedis(t *testing.T) {
 // A released gateway answers no recall. Beside it, leases must be short and poll slots must be counted one by one.
 func TestReleasedGatewayIsNotRefusedBecauseOfLeases(t *testing.T) {
 	rel := lastRelease(t)
-	s := stack.New(t, stack.Options{Gateways: 2, Redis: true, Env: []string{"QUEENGATE_REDIS_BUDGET=5s"}})
+	s := stack.New(t, stack.Options{Gateways: 2, Redis: true, Env: []string{"QUEENGATE_REDIS_BUDGET=1s"}})
 	released, current := s.Gateways[0], s.Gateways[1]
 	released.Binary = rel.server()
 	db, err := pgx.Connect(t.Context(), s.DSN)

@@ -9,25 +9,20 @@
 -- heartbeat were five seconds old. The identity changes when Redis loses its data, or after two minutes without any heartbeat.
 --
 -- A heartbeat also publishes the gateway's name on the channel of recalls, which shows that its recalls arrive.
-local now = tonumber(ARGV[1])
-if not now then
-  local t = redis.call('TIME')
-  now = t[1] * 1e6 + t[2]
-end
-local function plain(n) return string.format('%.0f', n) end
+local now = time_of(ARGV[1])
 if ARGV[3] == 'probe' then
   redis.call('SET', KEYS[2], ARGV[2], 'PX', 60000)
 else
   redis.call('SET', KEYS[3], ARGV[4], 'NX')
   redis.call('PEXPIRE', KEYS[3], 120000)
-  redis.call('ZADD', KEYS[1], plain(now), ARGV[2])
+  redis.call('ZADD', KEYS[1], digits(now), ARGV[2])
   redis.pcall('PUBLISH', string.match(KEYS[1], '^[^{]*') .. 'recalls', ARGV[2])
 end
-for i = 5, #ARGV do redis.call('ZADD', KEYS[1], 'GT', plain(now - 5e6), ARGV[i]) end
-redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', '(' .. plain(now - 30e6))
+for i = 5, #ARGV do redis.call('ZADD', KEYS[1], 'GT', digits(now - 5e6), ARGV[i]) end
+redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', '(' .. digits(now - 30e6))
 redis.call('PEXPIRE', KEYS[1], 120000)
-local function silent(us) return redis.call('ZCOUNT', KEYS[1], '-inf', '(' .. plain(now - us)) end
+local function silent(us) return redis.call('ZCOUNT', KEYS[1], '-inf', '(' .. digits(now - us)) end
 local dead = silent(8e6)
 local reply = {redis.call('ZCARD', KEYS[1]) - dead, silent(3e6) - dead, dead, tonumber(redis.call('GET', KEYS[3]) or 0)}
-for i, name in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], plain(now - 3e6), '+inf')) do reply[4 + i] = tonumber(name) end
+for i, name in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], digits(now - 3e6), '+inf')) do reply[4 + i] = tonumber(name) end
 return reply

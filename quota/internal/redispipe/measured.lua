@@ -9,13 +9,7 @@
 
 local floor = math.floor
 local TICK, DAY_MS = 1e4, 86400e3 -- as in the decision script
-local at, measured, limit = tonumber(ARGV[1]), tonumber(ARGV[3]), tonumber(ARGV[4])
-if not at then
-  local t = redis.call('TIME')
-  at = t[1] * 1e6 + t[2]
-end
-at = at - tonumber(ARGV[2])
-local function digits(n) return string.format('%.0f', n) end
+local at, measured, limit = time_of(ARGV[1]) - ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 
 if at <= tonumber(redis.call('HGET', KEYS[1], 'at') or -1) then return {0} end
 

@@ -6,7 +6,6 @@
 -- A gateway's part never decreases, so a stale row changes nothing.
 
 local DAY_MS = 86400e3
-local function digits(n) return string.format('%.0f', n) end
 
 local added = 0
 for i = 1, #ARGV, 2 do

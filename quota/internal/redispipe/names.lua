@@ -12,14 +12,9 @@
 -- finish   does the same for the queues; it returns 1 after the time while there are more
 -- delete   removes the queues and their partitions, except for reserved names
 
-local now = tonumber(ARGV[1])
-if not now then
-  local t = redis.call('TIME')
-  now = t[1] * 1e6 + t[2]
-end
+local now = time_of(ARGV[1])
 local op, listing_start = ARGV[2], tonumber(ARGV[3])
 local TTL = 86400000
-local function digits(n) return string.format('%.0f', n) end
 local partitions_prefix = KEYS[2] .. ':'
 
 -- A reservation outlives its request if a call to Redis timed out or its gateway died. A listing therefore ends those that are over

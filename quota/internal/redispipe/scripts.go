@@ -13,6 +13,9 @@ import (
 //go:embed *.lua
 var scriptFiles embed.FS
 
+//go:embed prelude.lua
+var prelude string
+
 // sources holds the text of every script, for loading into Redis.
 var sources []string
 
@@ -33,7 +36,7 @@ func newScript(file string) *redis.Script {
 	if err != nil {
 		panic(err) // the files are embedded
 	}
-	return register(string(text))
+	return register(prelude + string(text))
 }
 
 func register(source string) *redis.Script {
@@ -43,8 +46,6 @@ func register(source string) *redis.Script {
 
 // Packed is a list of numbers as scripts pack them: little-endian doubles.
 type Packed []byte
-
-func (p Packed) Len() int { return len(p) / 8 }
 
 func (p Packed) At(i int) int64 {
 	return int64(math.Float64frombits(binary.LittleEndian.Uint64(p[8*i:])))
