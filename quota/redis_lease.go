@@ -60,9 +60,12 @@ type lease struct {
 	renewal  int64  // the sequence number of the call that is renewing it; 0 if there is none
 	redisKey string // names the limit in a recall
 
-	spends []decide.Spend // of a rate, since the last renewal; Age holds the time of the tick's last spend
+	spends []spend // of a rate, since the last renewal; one for each decide.SpendTick
 	demand recentSum
 }
+
+// spend is the tokens that were spent in one tick, and the time of the last.
+type spend struct{ tokens, at int64 }
 
 // leasePlan is what a lease depends on. If any of it changes, the lease is void and must be returned.
 type leasePlan struct {
@@ -86,11 +89,11 @@ func (l *lease) spend(i limitID, n, t int64) {
 		return
 	}
 	tick, last := decide.SpendTick.Nanoseconds(), len(l.spends)-1
-	if last >= 0 && l.spends[last].Age/tick >= t/tick {
-		l.spends[last] = decide.Spend{Tokens: l.spends[last].Tokens + n, Age: max(l.spends[last].Age, t)}
+	if last >= 0 && l.spends[last].at/tick >= t/tick {
+		l.spends[last] = spend{l.spends[last].tokens + n, max(l.spends[last].at, t)}
 		return
 	}
-	l.spends = append(l.spends, decide.Spend{Tokens: n, Age: t})
+	l.spends = append(l.spends, spend{n, t})
 }
 
 // dueAt returns when the lease needs a call to Redis.
@@ -114,12 +117,12 @@ func (l *lease) renew(call *scriptCall, redisKey string, plan leasePlan, most, a
 	if l.renewal != 0 || !l.held && wanted == 0 {
 		return decide.Lease{}
 	}
-	part := decide.Lease{Sequence: call.sequence, Left: l.left, Wanted: wanted, Spends: l.spends}
+	part := decide.Lease{Sequence: call.sequence, Left: l.left, Wanted: wanted}
 	if l.covers(amount, plan, call.t) {
 		part.Keep = min(l.left-amount, wanted)
 	}
-	for i := range part.Spends {
-		part.Spends[i].Age = time.Duration(max(0, call.t-part.Spends[i].Age)).Microseconds()
+	for _, s := range l.spends {
+		part.Spends = append(part.Spends, time.Duration(max(0, call.t-s.at)).Microseconds(), s.tokens)
 	}
 	l.held, l.left, l.recalled, l.spends = part.Keep > 0, part.Keep, false, nil
 	l.plan, l.renewal, l.redisKey = plan, call.sequence, redisKey

@@ -3,6 +3,7 @@ package decide
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -30,14 +31,45 @@ func BenchmarkRedisTime(b *testing.B) {
 	}
 }
 
-// scriptMicros returns the time that Redis has spent in scripts.
+// scriptMicros returns the CPU time that Redis has used.
 func scriptMicros(b *testing.B, client *redis.Client) (micros float64) {
 	b.Helper()
-	info := client.InfoMap(b.Context(), "commandstats")
+	info := client.InfoMap(b.Context(), "cpu")
 	if err := info.Err(); err != nil {
 		b.Fatal(err)
 	}
-	var calls int
-	_, _ = fmt.Sscanf(info.Item("Commandstats", "cmdstat_evalsha"), "calls=%d,usec=%g", &calls, &micros) // absent before the first call
+	for _, field := range []string{"used_cpu_sys", "used_cpu_user"} {
+		seconds, _ := strconv.ParseFloat(info.Item("CPU", field), 64) // Redis writes valid numbers
+		micros += 1e6 * seconds
+	}
 	return micros
+}
+
+// BenchmarkRenewal is the background call of a cluster on the free plan that runs two jobs a second on each of two gateways.
+func BenchmarkRenewal(b *testing.B) {
+	client, keys := newClient(b), newKeys("7", "requests", "messages")
+	script := redis.NewScript(Source())
+	client.HSet(b.Context(), keys[5], "at", 1)
+	var spends []int64
+	for age := int64(5_000_000); age > 0; age -= 250_000 {
+		spends = append(spends, age, 1e6)
+	}
+	var now int64
+	before := scriptMicros(b, client)
+	for b.Loop() {
+		now += 2_500_000
+		gateway := 7 + now/2_500_000%2
+		keys[2] = fmt.Sprint(keys[1], ":", gateway)
+		tokens := Lease{Sequence: now, Left: 5e6, Keep: 5e6, Wanted: 25e6, Spends: spends}
+		call := Call{
+			Connected: 2, Gateways: 2, LeaseTTL: 15e6,
+			Rates:   []Rate{{PerSecond: 60e6, Burst: 120e6, Lease: tokens}, {PerSecond: 20e6, Burst: 100e6, Lease: tokens}},
+			Slots:   Quota{Limit: 50, Epoch: now, Reserved: 10, LeaseDivisor: 4, Lease: Lease{Sequence: now, Left: 9, Keep: 9, Wanted: 9}},
+			Storage: Quota{Limit: 1e12, Epoch: now, LeaseDivisor: 128, Lease: Lease{Sequence: now, Wanted: 1e5}},
+		}
+		if err := script.Run(b.Context(), client, keys, now, gateway, 1, call.Encode()).Err(); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric((scriptMicros(b, client)-before)/float64(b.N), "µs/call")
 }

@@ -27,9 +27,10 @@ local function load_bucket(key, rate)
   local entries = read_leases(b, array, BUCKET_SIZE)
   b.key, b.excess = key, entries[EXCESS_GATEWAY] and entries[EXCESS_GATEWAY].sequence or 0
   if entries[SHARE_GATEWAY] then share_from_lease(b, entries[SHARE_GATEWAY]) end
-  load_overflow(b, entries[OVERFLOW_GATEWAY])
+  b.overflow, b.tick = {}, floor(max(now, b.at) / SPEND_TICK)
   expire_leases(b, refill_until) -- the capacity rises at each expiry
   refill_until(b, now)
+  if entries[OVERFLOW_GATEWAY] then restore_overflow(b, entries[OVERFLOW_GATEWAY]) end
   return b
 end
 
@@ -43,6 +44,6 @@ local function save_bucket(b)
     append_lease(array, {gateway = EXCESS_GATEWAY, tokens = 0, expires = now + until_full * 1000, sequence = b.excess})
   end
   if b.share then append_lease(array, share_to_lease(b)) end
-  append_overflow(array, b)
+  if b.leased > 0 and #b.overflow > 0 then append_lease(array, overflow_to_lease(b)) end
   redis.call('SET', b.key, cmsgpack.pack(array), 'PX', digits(until_full + MINUTE_MS))
 end

@@ -3,7 +3,7 @@ package decide
 import "time"
 
 // Each release runs its own script, so the structs of this file may change freely. A field is an int64, a bool, a struct or a
-// slice of structs. A struct with the zero value is not sent, and is false in Lua.
+// slice of structs; in a call also a slice of int64. A struct with the zero value is not sent, and is false in Lua.
 
 // MaxAmount bounds the amounts of a call, so that the script's sums are exact. It is a billion tokens, the most that a plan has.
 const MaxAmount = 1e15
@@ -96,17 +96,14 @@ type Update struct {
 
 // Lease renews, resizes or returns the gateway's lease of one limit.
 type Lease struct {
-	Sequence int64   // rises with each renewal; never 0
-	Left     int64   // the unspent part
-	Keep     int64   // the part of Left that the gateway may go on spending; the rest is returned
-	Wanted   int64   // the size to top it up to
-	Spends   []Spend // of a rate, since the last renewal; oldest first
-}
+	Sequence int64 // rises with each renewal; never 0
+	Left     int64 // the unspent part
+	Keep     int64 // the part of Left that the gateway may go on spending; the rest is returned
+	Wanted   int64 // the size to top it up to
 
-// Spend is what a gateway has spent of a lease within one SpendTick.
-type Spend struct {
-	Tokens int64
-	Age    int64 // since the last of them was spent
+	// Spends says when the tokens of a rate were spent since the last renewal, oldest first. It has two numbers for each SpendTick:
+	// the age of its last spend, and its tokens.
+	Spends []int64
 }
 
 // Names asks for room for queues and partitions that may be new. The names themselves end the script's ARGV: each queue, followed

@@ -26,6 +26,9 @@ func (k *Keys) List() []string {
 func (c *Call) Encode() []byte { return appendStruct(make([]byte, 0, 512), reflect.ValueOf(c).Elem()) }
 
 func appendStruct(data []byte, v reflect.Value) []byte {
+	if v.Kind() == reflect.Int64 { // an element of a slice
+		return binary.LittleEndian.AppendUint64(data, math.Float64bits(float64(v.Int())))
+	}
 	start := len(data)
 	data = append(data, make([]byte, doubleSize*v.NumField())...)
 	for i := range v.NumField() {

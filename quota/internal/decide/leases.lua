@@ -33,10 +33,12 @@ local function append_leases(array, pool)
   return array
 end
 
+local function expires_later(a, b) return a.expires > b.expires end
+
 -- expire_leases counts expired leases as spent, oldest first, and ends a recall. It calls advance(pool, time) before each.
 local function expire_leases(pool, advance)
   local leases, recall = pool.leases, pool.recall
-  table.sort(leases, function(a, b) return a.expires > b.expires end)
+  if #leases > 1 then table.sort(leases, expires_later) end
   while #leases > 0 and leases[#leases].expires <= now do
     local expired = table.remove(leases)
     if advance then advance(pool, expired.expires) end

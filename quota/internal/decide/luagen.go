@@ -65,6 +65,10 @@ func (w *luaWriter) decodeStruct(t reflect.Type) {
 			w.decodeStruct(f.Type)
 			w.linef("parent.%s = t end", name)
 		case reflect.Slice:
+			if f.Type.Elem().Kind() == reflect.Int64 { // unpack returns the next position after the numbers
+				w.linef("t.%s = {unpack('<' .. string.rep('d', _%[1]s), text, at)}; at = table.remove(t.%[1]s)", name)
+				continue
+			}
 			w.linef("if not t.%s or #t.%[1]s ~= _%[1]s then t.%[1]s = {} end", name)
 			w.linef("for i = 1, _%s do local list = t.%[1]s; local t = list[i]", name)
 			w.decodeStruct(f.Type.Elem())

@@ -17,7 +17,8 @@ import (
 const LaneCount = 2
 
 // maxPipeline bounds the calls of one round trip, so that a burst does not keep Redis from the other gateways for long.
-const maxPipeline = 128
+// A slow call counts as slowCalls.
+const maxPipeline, slowCalls = 128, 16
 
 // maxQueue bounds the calls waiting in a lane. Beyond it Redis is too slow and counts as unavailable.
 const maxQueue = 1 << 15
@@ -30,6 +31,7 @@ type Call struct {
 	Script *redis.Script
 	Keys   []string
 	Args   []any
+	Slow   bool // it takes Redis several times as long as a decision
 
 	// Then, if set, is called when the call has ended.
 	Then func(*Call)
@@ -158,7 +160,12 @@ func (p *Pipeline) drain(l *lane) {
 // roundTrip makes one round trip for the head of the queue.
 func (p *Pipeline) roundTrip(l *lane) {
 	l.mu.Lock()
-	n := min(len(l.queue), maxPipeline)
+	n := 0
+	for room := maxPipeline; n < len(l.queue) && room > 0; n++ {
+		if room--; l.queue[n].Slow {
+			room -= slowCalls - 1
+		}
+	}
 	calls := append([]*Call(nil), l.queue[:n]...)
 	l.queue = append(l.queue[:0], l.queue[n:]...)
 	l.mu.Unlock()
