@@ -42,7 +42,7 @@ const (
 	// leaseFrom is the number of a cluster's decisions per period above which leases save more calls than they cost.
 	leaseFrom = 4
 
-	// All gateways together lease half of a bucket or of the free poll slots, and 1/64 of the remaining storage or month. Those two
+	// All gateways together lease half of a bucket or of the poll slots, and 1/64 of the remaining storage or month. Those two
 	// stay reserved for a minute after a gateway dies. A small bucket is leased whole, or it would need a renewal every few requests.
 	rateDivisor, slotsDivisor, usageDivisor = 2, 2, 64
 	smallBucket                             = 32 * limit.Token
@@ -60,12 +60,9 @@ type lease struct {
 	renewal  int64  // the sequence number of the call that is renewing it; 0 if there is none
 	redisKey string // names the limit in a recall
 
-	spends []spend // of a rate, since the last renewal; one for each decide.SpendTick
+	spends limit.Timeline // of a rate, since the last renewal
 	demand recentSum
 }
-
-// spend is the tokens that were spent in one tick, and the time of the last.
-type spend struct{ tokens, at int64 }
 
 // leasePlan is what a lease depends on. If any of it changes, the lease is void and must be returned.
 type leasePlan struct {
@@ -85,15 +82,9 @@ func (l *lease) spend(i limitID, n, t int64) {
 	if l.left < max(l.size/8, n) {
 		l.renewAt = immediately
 	}
-	if i >= limitRates || n == 0 {
-		return
+	if i < limitRates {
+		l.spends.Add(n, t)
 	}
-	tick, last := decide.SpendTick.Nanoseconds(), len(l.spends)-1
-	if last >= 0 && l.spends[last].at/tick >= t/tick {
-		l.spends[last] = spend{l.spends[last].tokens + n, max(l.spends[last].at, t)}
-		return
-	}
-	l.spends = append(l.spends, spend{n, t})
 }
 
 // dueAt returns when the lease needs a call to Redis.
@@ -117,14 +108,11 @@ func (l *lease) renew(call *scriptCall, redisKey string, plan leasePlan, most, a
 	if l.renewal != 0 || !l.held && wanted == 0 {
 		return decide.Lease{}
 	}
-	part := decide.Lease{Sequence: call.sequence, Left: l.left, Wanted: wanted}
+	part := decide.Lease{Sequence: call.sequence, Left: l.left, Wanted: wanted, Spends: l.spends.Take(call.t)}
 	if l.covers(amount, plan, call.t) {
 		part.Keep = min(l.left-amount, wanted)
 	}
-	for _, s := range l.spends {
-		part.Spends = append(part.Spends, time.Duration(max(0, call.t-s.at)).Microseconds(), s.tokens)
-	}
-	l.held, l.left, l.recalled, l.spends = part.Keep > 0, part.Keep, false, nil
+	l.held, l.left, l.recalled = part.Keep > 0, part.Keep, false
 	l.plan, l.renewal, l.redisKey = plan, call.sequence, redisKey
 	return part
 }
@@ -152,6 +140,11 @@ func (l *lease) failed(call *scriptCall) {
 func mostTokens(burst, gateways int64) int64 {
 	most := max(burst/rateDivisor, min(burst, smallBucket)) / gateways
 	return most - most%limit.Token
+}
+
+// mostSlots returns the largest lease of poll slots.
+func mostSlots(plan leasePlan, gateways int64) int64 {
+	return min(plan.terms.slots, plan.limit/(slotsDivisor*gateways))
 }
 
 // leaseOf returns the lease of one of sharedLimits, and what it must have been granted under. The limit must be in force.
@@ -216,7 +209,7 @@ func (f *fleet) spendAfterwards(l *ledger, i limitID, n, t int64) bool {
 // keepSlot puts the slot of a poll that has ended into the lease, and reports whether the lease had room for it.
 func (f *fleet) keepSlot(l *ledger, t int64) bool {
 	lease, plan := f.leaseOf(l, limitParked, nil)
-	kept := lease.covers(0, plan, t) && lease.left < plan.terms.slots
+	kept := lease.covers(0, plan, t) && lease.left < mostSlots(plan, f.gateways())
 	if kept {
 		lease.left++
 	}

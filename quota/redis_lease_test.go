@@ -10,6 +10,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/decide"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -152,7 +153,7 @@ func eachLeaseSeed(t *testing.T, plan func(*plans.Limits), property func(*testin
 // Light use, which takes leases, alternates with batches of about what a single bucket would hold.
 func TestLeasesKeepARateExactInBothDirections(t *testing.T) {
 	const rate, burst = 20, 100
-	const lateRefill = 2 * rate * float64(decide.SpendTick) / float64(time.Second)
+	const lateRefill = 2 * rate * float64(limit.TimelineTick) / float64(time.Second)
 	for name, key := range map[string]*plans.Key{"cluster": nil, "key": keyWith(keyMessages(rate, burst))} {
 		plan := messageRate(rate, burst)
 		if key != nil {

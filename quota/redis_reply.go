@@ -132,11 +132,5 @@ func (f *fleet) failed(l *ledger, call *scriptCall) {
 		s.noteKey(b.key)
 	}
 	call.reportAgain(s)
-	switch storage, bytes := &l.acc.storage, call.Storage.StoredBytes; {
-	case bytes <= 0:
-	case storage.Mirrored:
-		storage.Unreported += bytes
-	default:
-		storage.Store(bytes, call.now)
-	}
+	l.acc.storage.Store(call.storedBytes, call.now, call.t)
 }

@@ -68,7 +68,7 @@ func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 	}
 	if storage := &acc.storage; needs(limitStorage, &s.storage, !call.background || s.storage.change != 0) {
 		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.Storage, storage.Reserved)
-		call.Storage.StoredBytes, call.Storage.StoredAge = storage.Unreported, time.Duration(call.t-storage.UnreportedAt).Microseconds()
+		call.storedBytes, call.Storage.Stored = storage.Unreported, storage.Stored.Take(call.t)
 		call.Storage.MinUsage, call.Storage.Block = storage.Least, storage.PendingBlock
 		storage.Unreported = 0
 	}
@@ -86,7 +86,7 @@ func (f *fleet) newQuota(call *scriptCall, l *ledger, i limitID, r *reservation,
 	q := decide.Quota{Limit: min(plan.limit, decide.MaxAmount), Epoch: l.sync.epoch, LeaseDivisor: usageDivisor * call.Gateways}
 	most := q.Limit
 	if i == limitParked {
-		most, q.LeaseDivisor = plan.terms.slots, slotsDivisor*call.Gateways
+		most, q.LeaseDivisor = mostSlots(plan, call.Gateways), slotsDivisor*call.Gateways
 	}
 	if call.checks.shared[i] {
 		q.Amount = min(call.checks.amounts[i], decide.MaxAmount)

@@ -29,7 +29,7 @@ func TestAdviceOffersAPlanThatTheTenantCanChoose(t *testing.T) {
 func TestAdviceForAGatewaysShareNamesRedisInsteadOfThePlan(t *testing.T) {
 	message := "this gateway's share of the cluster's message rate is used up; it enforces 1/2" + wire.GatewayShare
 	r := wire.Refusal{Code: wire.RateLimited, Message: message, Plan: "free", Limit: &wire.RefusedLimit{Name: "msgs", Limit: 5}}
-	if got := fix(&r, "pro"); !strings.Contains(got, "restore Redis") || strings.Contains(got, "plan pro") {
+	if got := fix(&r, "pro"); !strings.Contains(got, "working Redis") || strings.Contains(got, "plan pro") {
 		t.Errorf("got %q", got)
 	}
 }

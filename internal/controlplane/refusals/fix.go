@@ -62,8 +62,8 @@ func fix(r *wire.Refusal, upgrade string) string {
 		return general
 	}
 	if strings.Contains(r.Message, wire.GatewayShare) {
-		return "Retry after Retry-After. This gateway enforces only its share of the plan, so a larger plan is not the remedy. " +
-			"Ask the operator to restore Redis, or to give all gateways the same redis.url."
+		return "Retry after Retry-After. This gateway enforces only its share of the plan. " +
+			"Ask the operator to connect all gateways to one working Redis, so that each can admit the whole plan."
 	}
 	d, inPlan := plans.Define(r.Limit.Name)
 	advice := cmp.Or(d.Advice, limitFixes[r.Limit.Name], general)

@@ -8,13 +8,8 @@ import "time"
 // MaxAmount bounds the amounts of a call, so that the script's sums are exact. It is a billion tokens, the most that a plan has.
 const MaxAmount = 1e15
 
-const (
-	// MaxLeaseTTL is the longest time for which Redis keeps a lease or a gateway's poll slots without a renewal.
-	MaxLeaseTTL = 15 * time.Second
-
-	// SpendTick is the resolution of the times at which leased tokens are spent.
-	SpendTick = 50 * time.Millisecond
-)
+// MaxLeaseTTL is the longest time for which Redis keeps a lease or a gateway's poll slots without a renewal.
+const MaxLeaseTTL = 15 * time.Second
 
 // Mode says how a limit applies to the request.
 type Mode int64
@@ -96,14 +91,11 @@ type Update struct {
 
 // Lease renews, resizes or returns the gateway's lease of one limit.
 type Lease struct {
-	Sequence int64 // rises with each renewal; never 0
-	Left     int64 // the unspent part
-	Keep     int64 // the part of Left that the gateway may go on spending; the rest is returned
-	Wanted   int64 // the size to top it up to
-
-	// Spends says when the tokens of a rate were spent since the last renewal, oldest first. It has two numbers for each SpendTick:
-	// the age of its last spend, and its tokens.
-	Spends []int64
+	Sequence int64   // rises with each renewal; never 0
+	Left     int64   // the unspent part
+	Keep     int64   // the part of Left that the gateway may go on spending; the rest is returned
+	Wanted   int64   // the size to top it up to
+	Spends   []int64 // of a rate since the last renewal, as limit.Timeline.Take returns them
 }
 
 // Names asks for room for queues and partitions that may be new. The names themselves end the script's ARGV: each queue, followed
@@ -143,9 +135,8 @@ type Quota struct {
 	Timeout   int64 // until the request's deadline
 
 	// Storage only.
-	StoredBytes int64 // since the last call
-	StoredAge   int64 // since the last of them was stored
-	Block       bool  // after degraded mode: the gateway has blocked pushes
+	Stored []int64 // the bytes stored since the last call, as limit.Timeline.Take returns them
+	Block  bool    // after degraded mode: the gateway has blocked pushes
 
 	// Month only.
 	OwnUsage int64 // all that this gateway has counted in the month; 0 if it does not know yet

@@ -20,7 +20,7 @@ local function load_quota(key)
     key = key, usage = tonumber(usage or 0), known_at = tonumber(at), own_usage = tonumber(own_usage or 0),
     measured = tonumber(measured or 0), blocked = blocked == '1', block_limit = tonumber(block_limit),
     reserved = 0, epoch = false, -- this gateway's reservation; it has none while epoch is false
-    reserved_by_others = 0, other_reservations = {},
+    reserved_by_others = 0, other_reservations = {}, reserved_by = {},
     stored_by_tick = {}, -- bytes that this batch has added
   }
   local array = reservations and cmsgpack.unpack(reservations) or {}
@@ -30,6 +30,7 @@ local function load_quota(key)
       q.reserved, q.epoch = reservation.amount, reservation.epoch
     elseif reservation.expires > now then
       q.reserved_by_others = q.reserved_by_others + reservation.amount
+      q.reserved_by[reservation.gateway] = reservation.amount
       append_reservation(q.other_reservations, reservation)
     end
   end
@@ -75,13 +76,12 @@ end
 
 local function update_storage(q, quota)
   update_reservation(q, quota)
-  if quota.stored_bytes > 0 then
-    local tick = floor((now - quota.stored_age) / TICK)
-    if not q.known_at or tick >= floor(q.known_at / TICK) then -- otherwise the last measurement includes them
-      q.usage, q.dirty = q.usage + quota.stored_bytes, true
-      q.stored_by_tick[tick] = (q.stored_by_tick[tick] or 0) + quota.stored_bytes
-    end
+  local bytes, tick = 0, nil -- all are dated by the last
+  for n = 1, #quota.stored, 2 do
+    tick = floor((now - quota.stored[n]) / TICK)
+    if not q.known_at or tick >= floor(q.known_at / TICK) then bytes = bytes + quota.stored[n + 1] end -- otherwise they are measured
   end
+  if bytes > 0 then q.usage, q.stored_by_tick[tick], q.dirty = q.usage + bytes, (q.stored_by_tick[tick] or 0) + bytes, true end
   if quota.min_usage > q.usage then q.usage, q.dirty = quota.min_usage, true end
   if q.block_limit ~= quota.limit then -- the plan has changed
     q.blocked, q.block_limit = q.known_at and q.measured >= quota.limit, quota.limit

@@ -21,7 +21,7 @@ func Source() string {
 	var w luaWriter
 	w.linef("local SKIP, ENFORCE = %d, %d", Skip, Enforce)
 	w.linef("local TOKEN = %d", limit.Token)
-	w.linef("local MAX_LEASE_TTL, SPEND_TICK = %d, %d", MaxLeaseTTL.Microseconds(), SpendTick.Microseconds())
+	w.linef("local MAX_LEASE_TTL, SPEND_TICK = %d, %d", MaxLeaseTTL.Microseconds(), limit.TimelineTick.Microseconds())
 	w.linef("local BACKLOG_SECONDS = %d", limit.BacklogSeconds)
 	w.linef("local SHARE_DIVISOR = %d", limit.ShareDivisor)
 	w.linef("local SHARE_LINGER = %d", limit.ShareLinger.Microseconds())

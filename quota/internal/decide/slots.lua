@@ -1,8 +1,8 @@
 -- The steps of a decision for poll slots. They are a quota without usage: a gateway's reservation covers its parked polls and its
 -- lease.
 --
--- Other gateways read that number as the size of a sorted set, which is how 0.11.0 counts slots. Its members are 1 to n, and the
--- score of 1 is the gateway's first deadline. keys.slot_holders lists those gateways, scored by the time at which their slots expire.
+-- Each gateway also has a sorted set with that many members, which is how 0.11.0 counts slots. The members are 1 to n, and the score
+-- of 1 is the gateway's first deadline. keys.slot_holders lists those gateways, scored by the time at which their slots expire.
 
 local MAX_NEW_MEMBERS = 1000 -- per call, which bounds its time after Redis has lost its data
 
@@ -19,7 +19,7 @@ local function load_slots()
       redis.call('ZREM', keys.slot_holders, holder)
     elseif holder ~= gateway then
       local deadline = tonumber(redis.call('ZRANGE', key, 0, 0, 'WITHSCORES')[2]) or math.huge
-      q.reserved_by_others = q.reserved_by_others + redis.call('ZCARD', key)
+      q.reserved_by_others = q.reserved_by_others + (q.reserved_by[tonumber(holder)] or redis.call('ZCARD', key))
       q.until_free = min(q.until_free or DAY_MS * 1000, max(0, deadline - now))
     end
   end

@@ -38,10 +38,10 @@ type Storage struct {
 
 	Mirrored     bool
 	Others       int64
-	Unreported   int64 // stored, but not yet reported to Redis
-	UnreportedAt int64 // time of the last such store, on the limiter's clock
-	Least        int64 // lower bound to report to Redis after an outage; 0: none
-	PendingBlock bool  // a block to report to Redis after an outage
+	Unreported   int64    // stored, but not yet reported to Redis
+	Stored       Timeline // when those bytes were stored, on the limiter's clock
+	Least        int64    // lower bound to report to Redis after an outage; 0: none
+	PendingBlock bool     // a block to report to Redis after an outage
 }
 
 // Settled returns the estimate without this gateway's requests in flight.
@@ -75,7 +75,8 @@ func (s *Storage) RecentMeasurement(now time.Time) (bytes int64, age time.Durati
 // next measurement.
 func (s *Storage) Mirror(t int64) {
 	s.Least, s.PendingBlock = s.Settled(), s.Blocked
-	s.Unreported, s.UnreportedAt, s.Others = s.since, t, s.measured
+	s.Unreported, s.Others = s.since, s.measured
+	s.Stored.Add(s.since, t)
 	s.Mirrored, s.Recent, s.since, s.before = true, nil, 0, 0
 }
 
@@ -83,8 +84,8 @@ func (s *Storage) Mirror(t int64) {
 func (s *Storage) Detach(now time.Time) {
 	unreported := s.Unreported
 	s.measured, s.Computed = s.Others, time.Time{}
-	s.Mirrored, s.Unreported = false, 0
-	s.Store(unreported, now)
+	s.Mirrored, s.Unreported, s.Stored = false, 0, nil
+	s.Store(unreported, now, 0)
 }
 
 // UpdateBlock sets or releases the block; fresh ignores the hysteresis. nil is unlimited.
@@ -103,14 +104,15 @@ func (s *Storage) UpdateBlock(cap *int64, fresh bool) {
 // ReleaseLevel is the level at which a block ends, without overflow for any cap.
 func ReleaseLevel(cap int64) int64 { return cap/100*releasePercent + cap%100*releasePercent/100 }
 
-// Store adds bytes that a broker acknowledged at now. They may have been committed a little earlier, and a measure in
-// between then counts them twice until the next one.
-func (s *Storage) Store(bytes int64, now time.Time) {
+// Store adds bytes that a broker acknowledged at now, which is t on the limiter's clock. They may have been committed a little earlier,
+// and a measure in between then counts them twice until the next one.
+func (s *Storage) Store(bytes int64, now time.Time, t int64) {
 	if bytes <= 0 {
 		return
 	}
 	if s.Mirrored {
 		s.Unreported += bytes
+		s.Stored.Add(bytes, t)
 		return
 	}
 	s.since += bytes

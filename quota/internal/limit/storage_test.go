@@ -17,7 +17,7 @@ func TestDegradedGatewaysThatMeasureAtDifferentTimesStayWithinTheCap(t *testing.
 	}
 	fill := func(s *Storage) {
 		for now = now.Add(depositSlot); !s.Full(capacity, int64(len(gateways))); stored += request {
-			s.Store(request, now)
+			s.Store(request, now, 0)
 		}
 	}
 	for i := range gateways {

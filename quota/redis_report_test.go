@@ -1,0 +1,127 @@
+package quota
+
+import (
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+func TestAnOutageDoesNotLowerTheBucketLater(t *testing.T) {
+	t.Parallel()
+	for name, key := range map[string]*plans.Key{"cluster": nil, "key": keyWith(keyMessages(20, 100))} {
+		t.Run(name, func(t *testing.T) {
+			l := newLeaseTest(t, 2, 0, free)
+			g := l.gateways[0]
+			timeOut(g)
+			l.now = l.now.Add(time.Millisecond)
+			_, _ = l.send(g, by(key, &Request{Cost: wire.CostRequest}), Outcome{})
+			l.now = l.now.Add(1500 * time.Millisecond)
+			l.mustSend(g, by(key, push(45)))
+			reconnect(l.now, l.gateways...)
+			l.pass(time.Minute)
+			l.mustSend(g, by(key, push(50)))
+		})
+	}
+}
+
+// The timeout lasts 100 ms, and a push ends during it. The plan has no storage limit, whose report would send the ceiling.
+func TestABriefTimeoutDoesNotLowerTheBucketLater(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, free)
+	g := l.gateways[0]
+	l.cluster = edited(l.cluster, limits(requestRate(60, 120), messageRate(20, 100)))
+	a, _, _ := g.Admit(l.cluster, push(100), l.now)
+	timeOut(g)
+	g.Settle(a, stored, l.now)
+	l.now = l.now.Add(100 * time.Millisecond)
+	reconnect(l.now, g)
+	l.pass(time.Minute)
+	l.mustSend(g, push(100))
+}
+
+func TestRefusalsFromMemoryDoNotLengthenALaterWait(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, messageRate(20, 100))
+	g := l.gateways[0]
+	l.mustSend(g, push(100))
+	for range 6 {
+		refused(t, g, l.cluster, push(100), l.now, wire.RateLimited, plans.LimitMessages)
+	}
+	l.pass(2 * time.Minute)
+	l.mustSend(g, push(100))
+	if err := refused(t, g, l.cluster, push(10), l.now, wire.RateLimited, plans.LimitMessages); err.RetryAfter > 1500*time.Millisecond {
+		t.Errorf("two minutes after the refusals, 10 messages must wait %v, want 500ms", err.RetryAfter)
+	}
+}
+
+func TestALeaseHoldsAtMostItsPartOfHalfTheSlots(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, free)
+	holder, g := l.gateways[0], l.gateways[1]
+	var parked []*Admission
+	for range 45 {
+		parked = append(parked, l.mustSend(holder, waitingPop(l.now.Add(30*time.Second))))
+	}
+	for _, a := range parked {
+		holder.Settle(a, Outcome{}, l.now)
+		heard(holder)
+	}
+	l.pass(5 * time.Second)
+	if used := *g.Status(t.Context(), l.cluster, l.now).Limits[limitParked].Used; used > 12 {
+		t.Errorf("five seconds after the last poll ended, the status shows %d parked polls", used)
+	}
+	l.killed = holder
+	l.world.cutOff(holder)
+	for i := range 38 {
+		if _, err := l.send(g, waitingPop(l.now.Add(time.Minute)), Outcome{}); err != nil {
+			t.Fatalf("the killed gateway had no polls, but poll %d of 50 is refused: %v", i+1, err)
+		}
+	}
+}
+
+func TestMeasuredBytesOfALeaseCountOnce(t *testing.T) {
+	t.Parallel()
+	const quota = 1 << 30
+	l := newLeaseTest(t, 2, 0, retained(quota))
+	a, b := l.gateways[0], l.gateways[1]
+	var used int64
+	store := func(g *Limiter, n int64) { l.mustSend(g, bytesOf(n)); used += n }
+	for range 12 {
+		store(a, 500_000)
+		l.pass(300 * time.Millisecond)
+	}
+	l.pass(2 * time.Second)
+	b.Measured(l.cluster, Usage{RetainedBytes: used, ComputedAt: l.now})
+	heard(b)
+	l.pass(time.Second)
+	store(a, 1)
+	store(b, quota-used-1_000_000)
+	if _, err := l.send(b, bytesOf(1), stored); err != nil {
+		t.Errorf("with %d of %d bytes stored: %v", used, quota, err)
+	}
+}
+
+func TestManyPollsAreRestatedAfterDataLoss(t *testing.T) {
+	testkit.SkipIfShort(t)
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, pollLimit(1500))
+	a, b := l.gateways[0], l.gateways[1]
+	for range 1500 {
+		l.mustSend(a, waitingPop(l.now.Add(time.Hour)))
+	}
+	client := a.fleet().pipe.Client()
+	client.Del(t.Context(), client.Keys(t.Context(), l.world.prefix+"*").Val()...)
+	l.pass(5 * time.Second)
+	extra := 0
+	for ; extra < 1500; extra++ {
+		if _, err := l.send(b, waitingPop(l.now.Add(time.Hour)), Outcome{}); err != nil {
+			break
+		}
+	}
+	if extra > 0 {
+		t.Errorf("five seconds after Redis lost its data, %d polls were parked beyond the 1,500 of the plan", extra)
+	}
+}
