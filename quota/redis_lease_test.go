@@ -414,9 +414,9 @@ func TestRefusalsEndAfterALostRecallOrAKilledGateway(t *testing.T) {
 		all    int // a push that needs the leased part too
 		within time.Duration
 	}{
-		"rate, lost recall":  {false, messageRate(20, 100), 100, slotsPeriod + time.Second},
+		"rate, lost recall":  {false, messageRate(20, 100), 100, longLeases.period + time.Second},
 		"rate, killed":       {true, messageRate(20, 100), 100, decide.MaxLeaseTTL + 25*time.Second/20},
-		"month, lost recall": {false, allowance(1e6), 1e6 - 10, slotsPeriod + time.Second},
+		"month, lost recall": {false, allowance(1e6), 1e6 - 10, longLeases.period + time.Second},
 		"month, killed":      {true, allowance(1e6), 1e6 - 10, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -461,7 +461,7 @@ func TestLeasedAmountsCountAsAvailable(t *testing.T) {
 	l.lease(l.gateways[0], 10)
 	for !l.mustSend(l.gateways[0], waitingPop(start.Add(time.Hour))).leased {
 	}
-	l.pass(slotsPeriod / 2)
+	l.pass(longLeases.period / 2)
 	status := l.gateways[1].Status(t.Context(), l.cluster, l.now).Limits
 	if level := status[limitMessages].Bucket.Level; level != 100 {
 		t.Errorf("the message bucket shows %v tokens, want 100", level)

@@ -92,7 +92,8 @@ func (call *scriptCall) finish(l *ledger) {
 	s.storage.lease.renewed(call, call.reply.Storage.Lease)
 	s.month.lease.renewed(call, call.reply.Month.Lease)
 	if call.Slots.Limited() && len(l.acc.parked) > 0 {
-		s.slots.reportAt = earlier(s.slots.reportAt, call.t+slotsPeriod.Nanoseconds())
+		const second = int64(time.Second) // clusters that report in the same round share their round trips
+		s.slots.reportAt = earlier(s.slots.reportAt, call.t/second*second+slotsPeriod.Nanoseconds())
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 const (
 	// slotsPeriod is how often the slots of parked polls are reported. Redis drops them after decide.MaxLeaseTTL.
-	slotsPeriod = 9 * time.Second
+	slotsPeriod = 12 * time.Second
 
 	// reportAfter is how long usage outside a lease may stay unreported. It counts as reserved meanwhile, so the delay affects only
 	// its timestamp.

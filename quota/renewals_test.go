@@ -19,7 +19,7 @@ func TestWaitingPollIsVisitedOnlyToRenewItsSlot(t *testing.T) {
 		f.tend(now)
 		heard(a)
 	}
-	if visits != 6 {
+	if visits != 4 {
 		t.Errorf("got %d visits in 1,200 rounds, want one per renewal", visits)
 	}
 	_ = refused(t, b, c, waitingPop(start.Add(time.Hour)), end, wire.RateLimited, plans.LimitParked)
