@@ -286,3 +286,17 @@ func TestABatchWithThousandsOfNewNamesDoesNotBlockRedis(t *testing.T) {
 		t.Errorf("%d calls, want at least %d", scripted, least)
 	}
 }
+
+func TestAPollKeepsItsSlotBeyondTheExpiryOfItsReservation(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, pollLimit(1))
+	holder, other := l.gateways[0], l.gateways[1]
+	poll := l.mustSend(holder, waitingPop(start.Add(time.Hour)))
+	for range 3 {
+		l.pass(25 * time.Second)
+		refused(t, other, l.cluster, waitingPop(start.Add(time.Hour)), l.now, wire.RateLimited, plans.LimitParked)
+	}
+	holder.Settle(poll, Outcome{}, l.now)
+	heard(holder)
+	l.mustSend(other, waitingPop(start.Add(time.Hour)))
+}

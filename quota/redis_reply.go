@@ -91,9 +91,8 @@ func (call *scriptCall) finish(l *ledger) {
 	s.slots.lease.renewed(call, call.reply.Slots.Lease)
 	s.storage.lease.renewed(call, call.reply.Storage.Lease)
 	s.month.lease.renewed(call, call.reply.Month.Lease)
-	if call.Slots.Limited() && len(l.acc.parked) > 0 {
-		const second = int64(time.Second) // clusters that report in the same round share their round trips
-		s.slots.reportAt = earlier(s.slots.reportAt, call.t/second*second+slotsPeriod.Nanoseconds())
+	if call.Slots.Limited() {
+		s.renewSlotsAt = nextSlotRenewal(call.t)
 	}
 }
 

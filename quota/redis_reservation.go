@@ -4,13 +4,15 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/quota/internal/decide"
+	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 )
 
 // Redis counts poll slots, storage and the monthly quota in two parts: usage, and each gateway's reservation. A reservation covers
 // the requests in flight and the lease. The sum may not exceed the plan. Gateways report both with their calls.
 
 const (
-	// slotsPeriod is how often the slots of parked polls are reported. Redis drops them after decide.MaxLeaseTTL.
+	// slotsPeriod is how often the slots of parked polls are renewed. Redis drops them after decide.MaxLeaseTTL.
 	slotsPeriod = 12 * time.Second
 
 	// reportAfter is how long usage outside a lease may stay unreported. It counts as reserved meanwhile, so the delay affects only
@@ -43,8 +45,37 @@ func (s *syncState) adjustReserved(a *Admission, sign int64) {
 	}
 }
 
-// addQuotas adds the reservations that the call needs, and takes their unreported changes. A request's call always has storage and
-// the month, which keeps their mirrors current.
+// nextSlotRenewal rounds down to a second, so that clusters share their round trips.
+func nextSlotRenewal(t int64) int64 { return t - t%limit.Second + slotsPeriod.Nanoseconds() }
+
+// renewSlots renews the slots of a locked ledger's parked polls if they are due, and returns when they are due next. If Redis has
+// another number, the reservation is reported again.
+func (f *fleet) renewSlots(l *ledger, t int64) (dueAt int64) {
+	s := l.sync
+	if len(l.acc.parked) == 0 || !l.acc.active[limitParked] {
+		return never
+	}
+	if s.renewSlotsAt != never && t < s.renewSlotsAt {
+		return s.renewSlotsAt
+	}
+	s.renewSlotsAt = nextSlotRenewal(t)
+	f.pipe.Send(s.keys.lane, &redispipe.Call{
+		Script: redispipe.Slots, Keys: []string{s.keys.SlotHolders, s.keys.OwnSlots, s.keys.Slots},
+		Args: []any{f.scriptTime(f.limiter.epoch.Add(time.Duration(t))), f.name, decide.MaxLeaseTTL.Microseconds()},
+		Then: func(x *redispipe.Call) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if x.Err == nil && x.Numbers[0] != int64(len(l.acc.parked))+s.slots.lease.left {
+				s.slots.reportAt = immediately
+				f.sync(l, t)
+			}
+		},
+	})
+	f.pipe.Flush(s.keys.lane)
+	return s.renewSlotsAt
+}
+
+// addQuotas adds the reservations that the call needs, and takes their unreported changes.
 func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 	acc, s := &l.acc, l.sync
 	if s.monthOf != acc.month.Month {
@@ -66,13 +97,13 @@ func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 			call.Slots.UntilFree = time.Duration(max(0, deadline-call.t)).Microseconds()
 		}
 	}
-	if storage := &acc.storage; needs(limitStorage, &s.storage, !call.background || s.storage.change != 0) {
+	if storage := &acc.storage; needs(limitStorage, &s.storage, s.storage.change != 0 || storage.Least > 0) {
 		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.Storage, storage.Reserved)
 		call.storedBytes, call.Storage.Stored = storage.Unreported, storage.Stored.Take(call.t)
 		call.Storage.MinUsage, call.Storage.Block = storage.Least, storage.PendingBlock
 		storage.Unreported = 0
 	}
-	if month := &acc.month; needs(limitMonth, &s.month, !call.background || s.month.change != 0) {
+	if month := &acc.month; needs(limitMonth, &s.month, s.month.change != 0) {
 		call.Month = f.newQuota(call, l, limitMonth, &s.month, s.keys.Month+s.monthOf.String(), month.Reserved)
 		if month.Known {
 			call.Month.OwnUsage, call.Month.MinUsage = month.Own, s.monthSaved

@@ -10,8 +10,8 @@ import (
 
 const (
 	fleetWarmUp = 10 * time.Second
-	// The storage of a cluster is measured often for a minute after a write, and the set-up writes to every cluster.
-	quietWarmUp = 70 * time.Second
+	// The storage of a cluster is measured often for two minutes after a write, and the set-up writes to every cluster.
+	quietWarmUp = 130 * time.Second
 
 	redisDistance      = 2 * time.Millisecond
 	idleClusters       = 1000

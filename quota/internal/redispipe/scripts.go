@@ -23,6 +23,7 @@ var sources []string
 var (
 	Decide    = register(decide.Source())
 	Names     = newScript("names.lua")
+	Slots     = newScript("slots.lua")
 	Heartbeat = newScript("beat.lua")
 	Measured  = newScript("measured.lua")
 	Month     = newScript("month.lua")
