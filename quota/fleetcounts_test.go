@@ -71,7 +71,7 @@ func TestALostReleaseEndsWithTheNextReport(t *testing.T) {
 	poll := admit(t, a, c, waitingPop(start.Add(time.Second)), start)
 	poll.slots = 0
 	a.Settle(poll, Outcome{}, start)
-	refused(t, b, c, waitingPop(start.Add(time.Minute)), start, wire.RateLimited, plans.LimitParked)
+	_ = refused(t, b, c, waitingPop(start.Add(time.Minute)), start, wire.RateLimited, plans.LimitParked)
 	a.fleet().tend(start.Add(slotsPeriod))
 	heard(a)
 	admit(t, b, c, waitingPop(start.Add(time.Minute)), start.Add(slotsPeriod))
@@ -93,7 +93,7 @@ func TestSlotsAreRestoredAfterRedisLosesItsData(t *testing.T) {
 	if drift, repairs := value(t, a.fleet().stats.drift), value(t, a.fleet().stats.repairs); drift != -300 || repairs != 1 {
 		t.Errorf("a drift of %v and %v repairs, want -300 and 1", drift, repairs)
 	}
-	refused(t, b, c, waitingPop(start.Add(time.Hour)), now, wire.RateLimited, plans.LimitParked)
+	_ = refused(t, b, c, waitingPop(start.Add(time.Hour)), now, wire.RateLimited, plans.LimitParked)
 }
 
 // Polls that a gateway let in while Redis was unavailable count when it is back.
@@ -294,7 +294,7 @@ func TestAPollKeepsItsSlotBeyondTheExpiryOfItsReservation(t *testing.T) {
 	poll := l.mustSend(holder, waitingPop(start.Add(time.Hour)))
 	for range 3 {
 		l.pass(25 * time.Second)
-		refused(t, other, l.cluster, waitingPop(start.Add(time.Hour)), l.now, wire.RateLimited, plans.LimitParked)
+		_ = refused(t, other, l.cluster, waitingPop(start.Add(time.Hour)), l.now, wire.RateLimited, plans.LimitParked)
 	}
 	holder.Settle(poll, Outcome{}, l.now)
 	heard(holder)

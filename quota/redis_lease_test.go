@@ -258,7 +258,7 @@ func TestAFullBurstPassesSoonAfterLightUseOfAnotherGateway(t *testing.T) {
 	l.lease(l.gateways[0], 20)
 	l.pass(1100 * time.Millisecond) // the 20 tokens take a second
 	l.mustSend(l.gateways[1], push(100))
-	refused(t, l.gateways[0], l.cluster, push(1), l.now, wire.RateLimited, plans.LimitMessages)
+	_ = refused(t, l.gateways[0], l.cluster, push(1), l.now, wire.RateLimited, plans.LimitMessages)
 }
 
 // Either gateway alone would have regained its tokens by then.
@@ -268,7 +268,7 @@ func TestTheRefillPaysForLeasedTokensOnlyOnce(t *testing.T) {
 	l.lease(l.gateways[0], 20)
 	l.lease(l.gateways[1], 20)
 	l.pass(1500 * time.Millisecond)
-	refused(t, l.gateways[1], l.cluster, push(91), l.now, wire.RateLimited, plans.LimitMessages)
+	_ = refused(t, l.gateways[1], l.cluster, push(91), l.now, wire.RateLimited, plans.LimitMessages)
 	l.mustSend(l.gateways[0], push(89))
 }
 
@@ -481,7 +481,7 @@ func TestAFloodIsRefusedFromMemoryUntilThePlanIsEdited(t *testing.T) {
 	l.mustSend(g, push(10))
 	before := l.roundTrips()
 	for range 10 {
-		refused(t, g, l.cluster, push(2), l.now, wire.RateLimited, plans.LimitMessages)
+		_ = refused(t, g, l.cluster, push(2), l.now, wire.RateLimited, plans.LimitMessages)
 	}
 	if calls := l.roundTrips() - before; calls != 1 {
 		t.Errorf("ten refusals took %v calls, want one", calls)

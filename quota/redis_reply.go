@@ -116,7 +116,8 @@ func (call *scriptCall) undo(s *syncState) {
 // reportAgain makes the reservations of a call due, because Redis may have them wrong.
 func (call *scriptCall) reportAgain(s *syncState) {
 	for r, q := range map[*reservation]*decide.Quota{&s.slots: &call.Slots, &s.storage: &call.Storage, &s.month: &call.Month} {
-		if r.lease.failed(call); q.Limited() {
+		r.lease.failed(call)
+		if q.Limited() {
 			r.reportAt = immediately
 		}
 	}

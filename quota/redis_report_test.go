@@ -48,7 +48,7 @@ func TestRefusalsFromMemoryDoNotLengthenALaterWait(t *testing.T) {
 	g := l.gateways[0]
 	l.mustSend(g, push(100))
 	for range 6 {
-		refused(t, g, l.cluster, push(100), l.now, wire.RateLimited, plans.LimitMessages)
+		_ = refused(t, g, l.cluster, push(100), l.now, wire.RateLimited, plans.LimitMessages)
 	}
 	l.pass(2 * time.Minute)
 	l.mustSend(g, push(100))

@@ -134,7 +134,8 @@ func (f *fleet) mirrorQuotas(l *ledger, call *scriptCall) {
 	acc, s := &l.acc, l.sync
 	if r := &call.reply.Slots; call.Slots.Limited() {
 		acc.otherPolls = otherPolls{count: r.Taken, deadline: call.t + r.UntilFree*int64(time.Microsecond)}
-		if f.stats.drift.Set(float64(r.Drift)); r.Drift != 0 {
+		f.stats.drift.Set(float64(r.Drift))
+		if r.Drift != 0 {
 			f.stats.repairs.Inc()
 		}
 	}

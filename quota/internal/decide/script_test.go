@@ -99,7 +99,8 @@ func TestStoredValuesKeepTheirLayout(t *testing.T) {
 			Admit: true, Connected: 1, Gateways: 2, LeaseTTL: 2e6, Rates: []Rate{rate}, Month: Quota{Limit: 99, Epoch: 3, Reserved: 8},
 		})
 	}
-	call(100, Rate{Mode: Enforce, Amount: 30e6, Update: Update{OpenShare: true, Backlog: 2e6}, Lease: Lease{Sequence: 5, Left: 4e6, Keep: 4e6}})
+	lease := Lease{Sequence: 5, Left: 4e6, Keep: 4e6}
+	call(100, Rate{Mode: Enforce, Amount: 30e6, Update: Update{OpenShare: true, Backlog: 2e6}, Lease: lease})
 	call(111, Rate{Mode: Enforce, Amount: 9e6, Need: 9e6, Ack: true})
 	got, err := client.Eval(t.Context(), `
 		return {cjson.encode(cmsgpack.unpack(redis.call('GET', KEYS[8]))), cjson.encode(cmsgpack.unpack(redis.call('HGET', KEYS[7], 'g')))}`,

@@ -162,7 +162,8 @@ func (p *Pipeline) roundTrip(l *lane) {
 	l.mu.Lock()
 	n := 0
 	for room := maxPipeline; n < len(l.queue) && room > 0; n++ {
-		if room--; l.queue[n].Slow {
+		room--
+		if l.queue[n].Slow {
 			room -= slowCalls - 1
 		}
 	}
