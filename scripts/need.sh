@@ -22,7 +22,7 @@ has() {
 	redis) command -v redis-server >/dev/null ;;
 	rabbitmq) [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] ;;
 	curl | jq | openssl | zsh) command -v "$1" >/dev/null ;; # the lines to paste, which the tests paste too
-	nginx | haproxy | caddy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
+	nginx | haproxy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
 	postfix) [ -x /usr/sbin/postfix ] ;;
 	knot) PATH=$PATH:/usr/sbin command -v knotd >/dev/null ;; # the name server of the ACME tests
 	node) node_from 18018 ;;
@@ -53,7 +53,7 @@ packages() {
 	redis) echo "redis-server" ;;
 	rabbitmq) echo "rabbitmq-server" ;;
 	curl | jq | openssl | zsh) echo "$1" ;;
-	nginx | haproxy | caddy | pgbouncer | postfix | systemd) echo "$1" ;;
+	nginx | haproxy | pgbouncer | postfix | systemd) echo "$1" ;;
 	knot) echo "knot" ;;
 	node | node20) echo "nodejs npm" ;;
 	python) echo "python3-aiohttp flit python3-pip" ;;

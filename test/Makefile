@@ -97,7 +97,7 @@ browser-setup: sdk-packages $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages
 test-setup test/sdk: bin/frameworks/.packages bin/opentelemetry/.packages $(OTEL)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
 test-setup: bin/queen-mq/.packages bin/celery/.packages bin/kafka-clients/.packages
-	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy caddy uwsgi php java
+	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy uwsgi php java
 
 long-setup: test-setup bin/kafka-tools/.packages
 long-setup: bin/keycloak/.packages bin/oauth/.packages $(OAUTH)/node_modules/.packages
@@ -275,17 +275,18 @@ apps-setup: $(APPS)/app.js bin/bench-python/.packages
 
 # What the groups `proxies` and `peers` compare with, when they are asked for.
 RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS))$(findstring tenants,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
-EVERY_RIVAL := redis nginx haproxy caddy
+EVERY_RIVAL := redis nginx haproxy
 BENCH_RUNS = $(if $(findstring -group,$(ARGS)),$(findstring $1,$(ARGS)),$1)
 bench: $(if $(call BENCH_RUNS,apps)$(call BENCH_RUNS,pipeline)$(call BENCH_RUNS,paths),apps-setup) ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags
 	@scripts/need.sh postgres
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
+	@[ -z "$(findstring nginx,$(RIVALS))" ] || test/bench/rivals/unpack-lua.sh || echo "the bench goes on without nginx" >&2
 	go run ./test/bench $(ARGS)
 
 # $(call HEADLINE,NAME,FLAGS) runs the benchmark, and writes its report to bin/headline.
 HEADLINE = $(MAKE) --no-print-directory bench ARGS="$2 -out bin/headline/$1.md $(ARGS)"
 bench/headline: ## the headline figures of the performance page, as reports in bin/headline
-	@scripts/need.sh java rabbitmq nginx
+	@scripts/need.sh java rabbitmq nginx haproxy
 	rm -rf bin/headline
 	mkdir -p bin/headline
 	git describe --always --dirty >bin/headline/commit.txt
@@ -294,7 +295,7 @@ bench/headline: ## the headline figures of the performance page, as reports in b
 	$(call HEADLINE,peers,-group peers -hex -reps 5 -time 2s)
 	$(call HEADLINE,peers-separate,-group peers -only flow -separate -hex -reps 5 -time 2s)
 	$(call HEADLINE,pipeline,-group pipeline -reps 3 -time 10s)
-	$(call HEADLINE,proxies,-group proxies -only push -reps 5 -time 5s)
+	$(call HEADLINE,proxies,-group proxies -only push,limited,forbidden -reps 5 -time 2s)
 	$(call HEADLINE,handshakes,-group proxies -only handshake -reps 5 -time 2s)
 	$(call HEADLINE,kafka,-group kafka -reps 3 -time 2s)
 

@@ -41,6 +41,9 @@ func (w *world) alternate(ctx context.Context, g *group) (stop func() error, err
 		} else {
 			g.ratios = append(g.ratios, ratio{c.name + " / the other program", c.name, name, 0, 0})
 		}
+		if g.requests {
+			g.comparisons = append(g.comparisons, times("CPU of "+c.name+" / the other program", c.name, name, totalCPU, 0, 0))
+		}
 	}
 	return stop, nil
 }

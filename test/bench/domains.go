@@ -16,6 +16,7 @@ import (
 
 	"github.com/caddyserver/certmagic"
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/datadir"
@@ -29,9 +30,9 @@ const (
 // customDomain is a name and the PEM file with its certificate and key.
 type customDomain struct{ Name, File string }
 
-// addDomains gives the demo cluster n verified domains until the stage ends. Each has its own certificate, stored as an
+// addDomains gives a cluster in db n verified domains. Each has its own certificate, stored as an
 // ACME order would have stored it and written to a file for nginx.
-func (w *world) addDomains(ctx context.Context, st *stage, n int) error {
+func (w *world) addDomains(ctx context.Context, st *stage, db *pgxpool.Pool, n int) error {
 	if n == 0 {
 		return nil
 	}
@@ -44,14 +45,10 @@ func (w *world) addDomains(ctx context.Context, st *stage, n int) error {
 	if err != nil {
 		return err
 	}
-	store, err := certstore.New(w.db, key.Seed())
+	store, err := certstore.New(db, key.Seed())
 	if err != nil {
 		return err
 	}
-	st.stops = append(st.stops, func() error {
-		_, err := w.db.Exec(ctx, `DELETE FROM queengate.custom_domains; DELETE FROM queengate.certificates`)
-		return err
-	})
 	names, notAfter := make([]string, n), time.Now().AddDate(0, 0, 90)
 	for i := range names {
 		names[i] = fmt.Sprintf("d%d.bench.localhost", i)
@@ -67,8 +64,8 @@ func (w *world) addDomains(ctx context.Context, st *stage, n int) error {
 		}
 		st.domains = append(st.domains, d)
 	}
-	_, err = w.db.Exec(ctx, `INSERT INTO queengate.custom_domains (cluster_id, name, verified_at)
-		SELECT id, unnest($1::text[]), now() FROM queengate.clusters WHERE slug = $2`, names, w.up.Credentials.Cluster)
+	_, err = db.Exec(ctx, `INSERT INTO queengate.custom_domains (cluster_id, name, verified_at)
+		SELECT id, unnest($1::text[]), now() FROM queengate.clusters WHERE slug = $2`, names, w.customers.busy[0].slug)
 	return err
 }
 

@@ -10,12 +10,9 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"math/big"
 	"os"
 	"path/filepath"
-	"runtime"
-	"strings"
 	"testing"
 	"time"
 
@@ -49,98 +46,35 @@ func proxyWorld(t *testing.T) *world {
 			t.Fatal(err)
 		}
 	}
+	tenants, err := newCustomers(2, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
 	return &world{
 		up:         &launch.Process{Credentials: launch.Credentials{CAFile: filepath.Join(dir, "ca.pem")}},
 		gatewayTLS: &target{tls: &tls.Config{RootCAs: roots, ServerName: "localhost"}},
-		tenants:    tenants{busy: "Authorization: Bearer busy\r\n", spent: "Authorization: Bearer spent\r\n"},
+		customers:  tenants,
 	}
 }
 
-func TestRivalsPassPushesHoldPollsAndRefuseWhatIsTooMuch(t *testing.T) {
+// Building a stage proves the checks of its proxy. The other rivals need programs that only the benchmark asks for.
+func TestARivalPassesItsChecksAndServesEveryKindOfTraffic(t *testing.T) {
 	t.Parallel()
-	w := proxyWorld(t)
-	for _, c := range []struct {
-		scene
-		refused int // status of the second push of a tenant without a rate
-		members int // processes
-	}{
-		{scene{}, 201, 0},
-		{scene{proxy: "nginx"}, 429, 1 + runtime.NumCPU()},
-		{scene{proxy: "haproxy"}, 429, 1},
-		{scene{proxy: "caddy"}, 201, 1},
-		{scene{proxy: "bare"}, 201, 1},
-	} {
-		for _, plain := range []bool{false, true} {
-			for _, spent := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%s plain=%v spent=%v", c.proxy, plain, spent), func(t *testing.T) {
-					t.Parallel()
-					if c.proxy != "" {
-						if _, err := rivals[c.proxy].program(); err != nil {
-							t.Fatal(err)
-						}
-					}
-					s := c.scene
-					s.plain, s.spent = plain, spent
-					_, err := w.on(s, func(ctx context.Context, st *stage, _ time.Duration) (sample, error) {
-						return sample{}, pushesAndPolls(ctx, st, spent, c.refused, c.members)
-					})(t.Context(), 0)
-					if err != nil {
-						t.Error(err)
-					}
-				})
+	_, err := proxyWorld(t).on(scene{proxy: "haproxy", tenants: 2}, func(_ context.Context, st *stage, _ time.Duration) (sample, error) {
+		c, err := st.target.dial()
+		if err != nil {
+			return sample{}, err
+		}
+		defer c.Close()
+		for _, kind := range []traffic{singlePushes, batchPushes, limitedPushes, forbiddenPushes, singlePops, singleAcks, longPolls} {
+			request := st.requestsOf(kind)[1][0]
+			if err := c.expect(kind.status, string(request[:40]), request); err != nil {
+				return sample{}, err
 			}
 		}
-	}
-}
-
-func pushesAndPolls(ctx context.Context, st *stage, spent bool, refused, members int) error {
-	if len(st.proxy) != members {
-		return fmt.Errorf("%d processes, want %d", len(st.proxy), members)
-	}
-	c, err := st.target.dial()
+		return sample{}, nil
+	})(t.Context(), 0)
 	if err != nil {
-		return err
+		t.Error(err)
 	}
-	defer c.Close()
-	request := st.target.push1KB()
-	if _, body, ok := strings.Cut(string(request), "\r\n\r\n"); !ok || len(body) != proxyBody {
-		return fmt.Errorf("the body has %d bytes", len(body))
-	}
-	first, _, err := c.do(request) // of a rate that is spent, perhaps the last
-	if err != nil {
-		return err
-	}
-	want := 201
-	if spent {
-		want = refused
-	} else if first != 201 {
-		return fmt.Errorf("the first push: %d", first)
-	}
-	for range 3 {
-		if err := c.expect(want, "push", request); err != nil {
-			return err
-		}
-	}
-	if spent || st.deaf {
-		return nil
-	}
-	if _, err := c.Write(st.target.get("/api/v1/pop/queue/q?wait=true&timeout=1000")); err != nil {
-		return err
-	}
-	for _, want := range []int{1, 0} {
-		for {
-			n, err := st.held()
-			if err != nil {
-				return err
-			}
-			if n == want {
-				break
-			}
-			if err := settle(ctx, time.Millisecond); err != nil {
-				return fmt.Errorf("%d polls are held, want %d: %w", n, want, err)
-			}
-		}
-		c.Close() // and then the upstream holds none
-	}
-	return nil
 }

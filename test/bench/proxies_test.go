@@ -18,7 +18,7 @@ import (
 
 // The upstream of the tests is a process too: this one again.
 func TestMain(m *testing.M) {
-	if os.Getenv(upstreamVariable)+os.Getenv(bareVariable) != "" {
+	if os.Getenv(upstreamVariable) != "" {
 		main()
 	}
 	os.Exit(m.Run())

@@ -3,7 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
-	_ "embed"
+	"embed"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strconv"
 	"strings"
@@ -35,62 +36,77 @@ func program(name string) (string, error) {
 	return "", fmt.Errorf("%s %w", name, errNotInstalled)
 }
 
-// rival is a proxy of others.
+// rival is another proxy, configured to do as much of the gateway's work as it can.
 type rival struct {
-	name    string // of its program
-	config  *texts.Template
+	name    string   // of its program
+	files   []string // templates in the folder rivals; the first is its configuration
 	args    func(config, dir string) []string
 	version []string // arguments that print it
 	workers int      // processes that its first one starts
-	self    bool     // it is this program: see bare
 }
 
-var (
-	//go:embed rivals/nginx.conf.tmpl
-	nginxConfig string
-	//go:embed rivals/haproxy.cfg.tmpl
-	haproxyConfig string
-	//go:embed rivals/Caddyfile.tmpl
-	caddyConfig string
-)
+//go:embed rivals/*.tmpl
+var rivalFiles embed.FS
 
 var rivals = map[string]*rival{
 	"nginx": {
-		name: "nginx", config: texts.Must(texts.New("nginx").Parse(nginxConfig)), version: []string{"-v"}, workers: runtime.NumCPU(),
+		name: "nginx", files: []string{"nginx.conf", "gate.lua"}, version: []string{"-v"}, workers: runtime.NumCPU(),
 		args: func(config, dir string) []string { return []string{"-e", "stderr", "-p", dir, "-c", config} },
 	},
-	"bare": {name: "bare", self: true, config: texts.Must(texts.New("bare").Parse(bareConfig))},
 	"haproxy": {
-		name: "haproxy", config: texts.Must(texts.New("haproxy").Parse(haproxyConfig)), version: []string{"-v"},
+		name: "haproxy", files: []string{"haproxy.cfg", "tenants.map", "rates.map"}, version: []string{"-v"},
 		args: func(config, _ string) []string { return []string{"-db", "-f", config} },
 	},
-	"caddy": {
-		name: "caddy", config: texts.Must(texts.New("caddy").Parse(caddyConfig)), version: []string{"version"},
-		args: func(config, _ string) []string { return []string{"run", "--adapter", "caddyfile", "--config", config} },
+	"envoy": {
+		name: "envoy", files: []string{"envoy.yaml"}, version: []string{"--version"},
+		args: func(config, _ string) []string {
+			return []string{"-c", config, "--concurrency", strconv.Itoa(runtime.NumCPU()), "--disable-hot-restart", "-l", "error"}
+		},
 	},
 }
 
-// program finds what the rival runs.
-func (r *rival) program() (string, error) {
-	if r.self {
-		return os.Executable()
+// luaFolder holds nginx's Lua module and its libraries. rivals/unpack-lua.sh fills it.
+const luaFolder = "bin/nginx-lua"
+
+// findLua returns the absolute path of luaFolder, and the folder of the shared libraries in it.
+func findLua() (root, libraries string, err error) {
+	if root, err = filepath.Abs(luaFolder); err != nil {
+		return "", "", err
 	}
-	return program(r.name)
+	found, _ := filepath.Glob(root + "/usr/lib/*/libluajit-5.1.so.2") // the pattern is valid
+	if len(found) == 0 {
+		return "", "", fmt.Errorf("nginx's Lua module %w", errNotInstalled)
+	}
+	return root, filepath.Dir(found[0]), nil
 }
 
-// front is what a rival is told.
+// front holds the values of a rival's templates.
 type front struct {
 	Addr, Host, Port string // where it listens
 	Upstream         string // host:port
-	Cert, Key        string // files; "": plain
-	Bundle           string // file with both
+	Cert, Key        string // files
 	Dir              string // of its own
-	Spent            bool   // everybody is over the rate
 	Threads          int
 	Clients          int  // it must take
 	Files            int  // and for them open
 	Root             bool // it is started as root
 	Domains          []customDomain
+
+	Issuer, Audience string
+	PublicKey, JWKS  string // the issuer's key in both forms
+	Tenants          []frontTenant
+	BodyLimit        int
+
+	Redis             string // socket; "": limits are kept in memory
+	Exact             bool   // every request asks Redis
+	Lua, LuaLibraries string // see findLua
+}
+
+// frontTenant is a tenant with its plan.
+type frontTenant struct {
+	Number           int // from 1
+	Slug, Plan       string
+	PerMinute, Burst int
 }
 
 // A rival takes more clients than any case has, each of which may have a connection to the upstream.
@@ -101,9 +117,14 @@ const (
 
 // start has the rival listen on a free address and returns it. Whether it serves, the caller finds out.
 func (r *rival) start(f front) (c *child, addr string, err error) {
-	bin, err := r.program()
+	bin, err := program(r.name)
 	if err != nil {
 		return nil, "", err
+	}
+	if r.name == "nginx" {
+		if f.Lua, f.LuaLibraries, err = findLua(); err != nil {
+			return nil, "", err
+		}
 	}
 	if f.Addr, err = freeAddress(); err != nil {
 		return nil, "", err
@@ -115,53 +136,47 @@ func (r *rival) start(f front) (c *child, addr string, err error) {
 		return nil, "", err
 	}
 	f.Threads, f.Clients, f.Files, f.Root = runtime.NumCPU(), frontClients, frontFiles, os.Geteuid() == 0
-	config, err := r.configure(&f)
-	if err != nil {
+	if err := r.configure(&f); err != nil {
 		return nil, "", errors.Join(err, os.RemoveAll(f.Dir))
 	}
-	cmd := exec.Command(bin)
+	cmd := exec.Command(bin, r.args(filepath.Join(f.Dir, r.files[0]), f.Dir)...)
 	cmd.Dir = f.Dir
-	cmd.Env = append(os.Environ(), "HOME="+f.Dir, "XDG_CONFIG_HOME="+f.Dir, "XDG_DATA_HOME="+f.Dir)
-	if r.self {
-		cmd.Env = append(cmd.Env, bareVariable+"="+config)
-	} else {
-		cmd.Args = append(cmd.Args, r.args(config, f.Dir)...)
-	}
+	cmd.Env = append(os.Environ(), "HOME="+f.Dir, "LD_LIBRARY_PATH="+f.LuaLibraries)
 	if c, err = startChild(cmd, f.Dir); err != nil {
 		return nil, "", errors.Join(err, os.RemoveAll(f.Dir))
 	}
 	return c, f.Addr, nil
 }
 
-// configure writes the configuration, and the files it speaks of, into the rival's folder.
-func (r *rival) configure(f *front) (path string, err error) {
-	if f.Cert != "" {
-		var bundle []byte
-		for _, file := range []string{f.Cert, f.Key} {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				return "", err
-			}
-			bundle = append(bundle, text...)
+// configure writes the rival's files into its folder. HAProxy needs the certificate and its key in one.
+func (r *rival) configure(f *front) error {
+	files := map[string][]byte{"issuer.pem": []byte(f.PublicKey)}
+	for _, file := range []string{f.Cert, f.Key} {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return err
 		}
-		f.Bundle = filepath.Join(f.Dir, "bundle.pem")
-		if err := os.WriteFile(f.Bundle, bundle, 0o600); err != nil {
-			return "", err
+		files["bundle.pem"] = append(files["bundle.pem"], text...)
+	}
+	for _, name := range r.files {
+		var text bytes.Buffer
+		if err := texts.Must(texts.ParseFS(rivalFiles, "rivals/"+name+".tmpl")).Execute(&text, f); err != nil {
+			return err
+		}
+		files[name] = text.Bytes()
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(f.Dir, name), text, 0o600); err != nil {
+			return err
 		}
 	}
-	var text bytes.Buffer
-	if err := r.config.Execute(&text, f); err != nil {
-		return "", err
-	}
-	path = filepath.Join(f.Dir, r.name+".conf")
-	return path, os.WriteFile(path, text.Bytes(), 0o644)
+	return nil
 }
 
-// release returns what the rival calls itself, "" when it is not there.
+var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
+
+// release returns the rival's name and version, or "" if it is not installed.
 func (r *rival) release() string {
-	if r.self {
-		return "fasthttp " + moduleVersion("github.com/valyala/fasthttp")
-	}
 	bin, err := program(r.name)
 	if err != nil {
 		return ""
@@ -170,13 +185,7 @@ func (r *rival) release() string {
 	if err != nil {
 		return ""
 	}
-	for word := range strings.FieldsSeq(string(out)) {
-		word = strings.TrimPrefix(strings.TrimPrefix(word, "nginx/"), "v")
-		if word[0] >= '0' && word[0] <= '9' {
-			return r.name + " " + word
-		}
-	}
-	return r.name
+	return r.name + " " + string(versionNumber.Find(out))
 }
 
 // child is a process that the bench started, with its children.

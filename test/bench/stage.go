@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,27 +12,26 @@ import (
 	"time"
 )
 
-// scene is a proxy and how it is set up. Whatever is measured is measured on processes that were started for it.
+// scene is a proxy and how it is set up. Each measurement starts its own processes.
 type scene struct {
 	proxy string // gateway or the name of a rival; "": none, the load goes straight to the upstream
-	plain bool   // no TLS
-	mode  string // of the gateway's quotas; "" is local
+	mode  string // how limits are shared through Redis, leased or exact; "": no Redis
 
 	unmetered bool
 	separate  bool // the gateway uses an upstream connection per request, as the other proxies do
-	spent     bool // the tenant has no request left
-	delayed   bool // with spent: it is refused so often that the gateway delays its refusals
-	procs     int  // goroutines that the gateway runs at once; 0: as it likes
+	procs     int  // goroutines that the gateway runs at once; 0: its default
 
+	tenants int // with the large plan; 0: fewTenants
 	domains int // custom domains, each with its own certificate
 }
 
 // stage is a scene that stands.
 type stage struct {
-	target                 *target
-	proxy, upstream, redis []int               // processes
-	held                   func() (int, error) // polls at the upstream
-	deaf                   bool                // the proxy does not hear clients hang up
+	target                 *target // without credentials
+	busy, small            []customer
+	postgres               func() time.Duration // CPU time of the control database; nil: the proxy has none
+	proxy, upstream, redis []int                // processes
+	held                   func() (int, error)  // polls at the upstream
 	profile                func(d time.Duration) (finish func() error)
 	stops                  []func() error
 	domains                []customDomain
@@ -65,90 +65,99 @@ func (w *world) build(ctx context.Context, s scene, st *stage) error {
 	st.upstream = []int{u.pid()}
 	st.held = u.polls
 	st.profile = unprofiled
-	tenant := w.tenants.busy
-	if s.spent {
-		tenant = w.tenants.spent
+	st.busy, st.small = w.customers.busy[:cmp.Or(s.tenants, fewTenants)], w.customers.small
+	st.target = &target{w: w, addr: u.secure, tls: w.rivalTLS(), head: "Host: localhost\r\n"}
+	if s.proxy == "" {
+		return nil
 	}
-	if s.delayed {
-		tenant = w.tenants.delayed
+
+	var redis, dsn string
+	if s.mode != "" {
+		if redis, err = st.startRedis(ctx); err != nil {
+			return err
+		}
 	}
-	t := &target{w: w, tls: w.rivalTLS()}
-	if s.plain {
-		t.tls, cert, key = nil, "", ""
+	if s.proxy == "gateway" || s.domains > 0 {
+		if dsn, err = w.copyControlDatabase(ctx, st, s.domains); err != nil {
+			return err
+		}
 	}
-	st.target = t
-	if err := w.addDomains(ctx, st, s.domains); err != nil {
+	if s.proxy == "gateway" {
+		err = w.stageGateway(ctx, s, st, u.plain, dsn, redis)
+	} else {
+		f := w.customers.front(st)
+		f.Upstream, f.Cert, f.Key, f.Redis = u.plain, cert, key, redis
+		f.Exact = s.mode == "exact"
+		err = st.startRival(ctx, rivals[s.proxy], f)
+	}
+	if err != nil {
 		return err
 	}
-	switch s.proxy {
-	case "":
-		if t.addr = u.secure; s.plain {
-			t.addr = u.plain
-		}
-	case "gateway":
-		g, err := w.stageGateway(ctx, s, st, u)
-		if err != nil {
+	return w.customers.proveChecks(st)
+}
+
+// startRival returns when all of the rival's processes run.
+func (st *stage) startRival(ctx context.Context, r *rival, f front) error {
+	c, addr, err := r.start(f)
+	if err != nil {
+		return err
+	}
+	st.stops = append(st.stops, c.stop)
+	st.target.addr = addr
+	if err := st.serves(ctx, c); err != nil {
+		return err
+	}
+	// nginx listens before it has started its workers.
+	for st.proxy = family(c.pid()); len(st.proxy) <= r.workers; st.proxy = family(c.pid()) {
+		if err := settle(ctx, time.Millisecond); err != nil {
 			return err
-		}
-		if t.addr = g.addr; s.plain {
-			t.addr = g.plain
-		}
-	default:
-		c, addr, err := rivals[s.proxy].start(front{Upstream: u.plain, Cert: cert, Key: key, Spent: s.spent, Domains: st.domains})
-		if err != nil {
-			return err
-		}
-		st.stops = append(st.stops, c.stop)
-		st.target.addr, st.deaf = addr, rivals[s.proxy].self
-		if err := st.serves(ctx, c); err != nil {
-			return err
-		}
-		// nginx listens before it has started its workers.
-		for st.proxy = family(c.pid()); len(st.proxy) <= rivals[s.proxy].workers; st.proxy = family(c.pid()) {
-			if err := settle(ctx, time.Millisecond); err != nil {
-				return err
-			}
 		}
 	}
-	t.head = "Host: " + t.addr + "\r\n" + tenant
 	return nil
 }
 
 // unprofiled is for a proxy that has no profile.
 func unprofiled(time.Duration) (finish func() error) { return func() error { return nil } }
 
-// stageGateway starts a gateway before the upstream, with a Redis of its own when its mode wants one.
-func (w *world) stageGateway(ctx context.Context, s scene, st *stage, u *upstreamProcess) (*lone, error) {
-	mode := s.mode
-	if mode == "" {
-		mode = "local"
-	}
-	variables := append(st.acmeVariables(), "QUEENGATE_QUOTA_MODE="+mode, fmt.Sprint("QUEENGATE_GATEWAY_METERING=", !s.unmetered))
-	variables = append(variables, "QUEENGATE_DATA="+filepath.Join(filepath.Dir(w.data), "staged-gateway")) // so that the journal is on disk
-	variables = append(variables, fmt.Sprint("QUEENGATE_GATEWAY_MULTIPLEX=", !s.separate))
+// stageGateway starts a gateway in front of the upstream. redis is a socket, or "".
+func (w *world) stageGateway(ctx context.Context, s scene, st *stage, upstream, dsn, redis string) error {
+	variables := append(st.acmeVariables(),
+		"QUEENGATE_POSTGRES_DSN="+dsn,
+		"QUEENGATE_DATA="+filepath.Join(filepath.Dir(w.data), fresh("gateway")), // so that the journal is on disk
+		"QUEENGATE_QUOTA_MODE="+cmp.Or(s.mode, "local"),
+		fmt.Sprint("QUEENGATE_GATEWAY_METERING=", !s.unmetered),
+		fmt.Sprint("QUEENGATE_GATEWAY_MULTIPLEX=", !s.separate),
+	)
 	if s.procs > 0 {
 		variables = append(variables, fmt.Sprint("GOMAXPROCS=", s.procs))
 	}
-	if mode != "local" {
-		c, socket, err := startRedis()
-		if err != nil {
-			return nil, err
-		}
-		st.stops = append(st.stops, c.stop)
-		st.redis = []int{c.pid()}
-		if err := reached(ctx, c, "unix", socket); err != nil {
-			return nil, err
-		}
-		variables = append(variables, "QUEENGATE_REDIS_URL=unix://"+socket)
+	if redis != "" { // on busy cores, the default budget would let the gateway go on without Redis
+		variables = append(variables, "QUEENGATE_REDIS_URL=unix://"+redis, "QUEENGATE_REDIS_BUDGET=1s")
 	}
-	g, err := w.startGateway("http://"+u.plain, variables...)
+	g, err := w.startGateway("http://"+upstream, variables...)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	st.stops = append(st.stops, g.stop)
+	st.target.addr = g.addr
 	st.proxy = []int{g.cmd.Process.Pid}
 	st.profile = func(d time.Duration) func() error { return w.profile("http://"+g.ops, d) }
-	return g, g.green(ctx)
+	st.postgres = func() time.Duration {
+		_, postgres := w.cpu()
+		return postgres
+	}
+	return g.green(ctx)
+}
+
+// startRedis gives the stage a Redis, and returns its socket.
+func (st *stage) startRedis(ctx context.Context) (string, error) {
+	c, socket, err := startRedis()
+	if err != nil {
+		return "", err
+	}
+	st.stops = append(st.stops, c.stop)
+	st.redis = []int{c.pid()}
+	return socket, reached(ctx, c, "unix", socket)
 }
 
 func startRedis() (c *child, socket string, err error) {
@@ -181,7 +190,7 @@ func (st *stage) serves(ctx context.Context, c *child) error {
 }
 
 // clocks are the processor times of those who take part.
-type clocks struct{ proxy, upstream, redis, loader time.Duration }
+type clocks struct{ proxy, upstream, redis, loader, postgres time.Duration }
 
 func (st *stage) clocks() clocks {
 	sum := func(pids []int) (all time.Duration) {
@@ -190,7 +199,11 @@ func (st *stage) clocks() clocks {
 		}
 		return all
 	}
-	return clocks{sum(st.proxy), sum(st.upstream), sum(st.redis), runTime(os.Getpid())}
+	c := clocks{proxy: sum(st.proxy), upstream: sum(st.upstream), redis: sum(st.redis), loader: runTime(os.Getpid())}
+	if st.postgres != nil {
+		c.postgres = st.postgres()
+	}
+	return c
 }
 
 // settleIn is how long a load runs before it counts: connections, caches and heaps have found their sizes then.
@@ -276,19 +289,8 @@ func (st *stage) measure(ctx context.Context, d time.Duration, c calls) (s sampl
 	}
 	s.ours, s.upstream = per(after.proxy-before.proxy), per(after.upstream-before.upstream)
 	s.redis, s.loader = per(after.redis-before.redis), per(after.loader-before.loader)
+	s.postgres = per(after.postgres - before.postgres)
 	return s, nil
-}
-
-// requests is a load of the same request on connections that stay.
-func (st *stage) requests(ctx context.Context, d time.Duration, n, perSecond int, request []byte, status int) (sample, error) {
-	conns, hangUp, err := st.target.connect(n)
-	if err != nil {
-		return sample{}, err
-	}
-	defer hangUp()
-	return st.measure(ctx, d, calls{workers: n, perSecond: perSecond, call: func(i int) error {
-		return conns[i].expect(status, "request", request)
-	}})
 }
 
 // polls asks an upstream how many it holds.

@@ -18,12 +18,13 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 	"github.com/queengate/queengate/wire"
 )
 
-// upstream is what the proxies that are compared stand before, in a process of its own: it answers a push with 201 as
-// soon as it has come, holds a poll that waits for as long as its connection lives, and answers what a gateway asks a
-// broker about itself and its tenants. It believes everybody.
+// upstream is the stub that stands in for a broker behind the compared proxies, in a process of its own. It responds to pushes,
+// pops, acks and a gateway's own requests, and checks no credentials. Only a poll of pollPath gets a message; others wait until their
+// connections end.
 type upstream struct {
 	Cert, Key string // files; for its https address
 
@@ -104,8 +105,12 @@ func (u *upstream) serve() error {
 	})
 }
 
-// pushed answers a push.
-var pushed = answer(201, `[{"index":0}]`)
+// The responses to a push, a pop and an ack.
+var (
+	pushed = answer(201, `[{"index":0,"message_id":"`+anyID+`","transaction_id":"`+anyID+`","queueName":"orders","status":"queued"}]`)
+	delivered = answer(200, `{"leaseId":"`+anyID+`","messages":[{"data":`+string(benchdata.Order(0, proxyBody))+`}]}`)
+	acked  = answer(200, `[{"index":0,"transactionId":"`+anyID+`","success":true}]`)
+)
 
 // alive answers a probe. Like a broker, the upstream offers a multiplexed connection.
 var alive = []byte("HTTP/1.1 200 OK\r\nUpgrade: " + multiplex.Protocol + "\r\nContent-Length: 2\r\n\r\n{}")
@@ -133,6 +138,14 @@ func (u *upstream) converse(c net.Conn) error {
 		switch {
 		case bytes.HasPrefix(first, []byte("POST /api/v1/push ")):
 			_, err = br.Discard(size)
+		case bytes.HasPrefix(first, []byte("POST "+ackPath+" ")):
+			reply = acked
+			_, err = br.Discard(size)
+		case bytes.HasPrefix(first, []byte("GET "+popPath)):
+			reply = delivered
+		case bytes.HasPrefix(first, []byte("GET "+pollPath)):
+			reply = delivered
+			time.Sleep(pollWait)
 		case upgrade:
 			if _, err := io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\n\r\n"); err != nil {
 				return err

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"encoding/base64"
+	"maps"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -37,9 +38,16 @@ func (p *Provider) Config(role string) wire.IssuerConfig {
 	}
 }
 
+// PublicKey returns the key that verifies the tokens.
+func (p *Provider) PublicKey() *rsa.PublicKey { return &p.key.PublicKey }
+
 // Token returns a new token that expires after ttl, which may be negative.
-func (p *Provider) Token(ttl time.Duration) (string, error) {
+func (p *Provider) Token(ttl time.Duration) (string, error) { return p.TokenWith(ttl, nil) }
+
+// TokenWith is Token with claims that are added to the usual ones, or replace them.
+func (p *Provider) TokenWith(ttl time.Duration, more map[string]any) (string, error) {
 	claims := jwt.MapClaims{"iss": issuer, "aud": audience, "sub": subject, "jti": rand.Text(), "exp": time.Now().Add(ttl).Unix()}
+	maps.Copy(claims, more)
 	token := jwt.NewWithClaims(jwt.SigningMethodRS256, claims)
 	token.Header["kid"] = keyID
 	return token.SignedString(p.key)
