@@ -206,8 +206,8 @@ func (st *stage) clocks() clocks {
 	return c
 }
 
-// settleIn is how long a load runs before it counts: connections, caches and heaps have found their sizes then.
-const settleIn = 500 * time.Millisecond
+// settleIn is how long a load runs before it counts. By then tokens are cached, and a gateway has saved its first burst of refusals.
+const settleIn = 1500 * time.Millisecond
 
 // calls is a load of calls from workers side by side, each of which calls again when it has its answer.
 type calls struct {

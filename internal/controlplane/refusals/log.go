@@ -50,7 +50,7 @@ type entry struct {
 // New returns a Log. Its owner calls Flush and Sweep regularly.
 func New(pool *pgxpool.Pool) *Log {
 	return &Log{
-		pool: pg.Wrap(pool), flushing: semaphore.NewWeighted(1), samplers: samplers{bySample: map[sample]*sampler{}},
+		pool: pg.Wrap(pool), flushing: semaphore.NewWeighted(1), samplers: newSamplers(),
 		unsaved: fair.NewMap[sample, *entry, struct{}](maxUnsaved, 0),
 	}
 }
@@ -63,7 +63,11 @@ func (l *Log) RecordToken(cluster uuid.UUID, e *wire.Error, reason wire.TokenRea
 	defer l.mu.Unlock()
 	into := sample{cluster: cluster, tokens: reason != ""}
 	s := l.samplers.of(into, now)
-	if !s.keep(e, reason, now) {
+	c := cause{code: e.Code, reason: reason}
+	if e.Limit != nil {
+		c.limit = e.Limit.Name
+	}
+	if !l.samplers.keep(s, c, now) {
 		s.skipped = true
 		return
 	}

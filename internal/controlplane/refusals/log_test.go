@@ -108,13 +108,15 @@ func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
 	w := newWorld(t)
 	w.exec("ALTER TABLE queengate.refusals ADD CONSTRAINT broken CHECK (false)")
 	id := w.refuse(w.cluster, wire.Errorf(wire.InvalidRequest, "\x00\xff%s", strings.Repeat("é", 1000)), start)
+	now := start
 	for range maxUnsaved {
-		w.refuse(uuid.New(), limited, start)
+		now = now.Add(time.Second / gatewayPerSecond)
+		w.refuse(uuid.New(), limited, now)
 	}
 	if err := w.Flush(t.Context()); err == nil || w.unsaved.Len() != maxUnsaved {
 		t.Fatalf("got %v with %d unsaved", err, w.unsaved.Len())
 	}
-	last, now := uuid.Nil, start
+	last := uuid.Nil
 	load := steady.StartFailing(t, func() error {
 		err := errors.New("the refusal was dropped")
 		now = now.Add(time.Minute) // slow enough for sampling to keep each one
