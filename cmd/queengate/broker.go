@@ -110,7 +110,7 @@ func (p *process) addBroker(ctx context.Context, o brokerOptions) error {
 	p.health["database"], p.health["broker"] = o.database.health(b), b.Serving
 	p.group.Add("memory limit", c.MemoryLimit)
 	if os.Getenv("GOGC") == "" {
-		p.group.Add("garbage collection", memory.Growth(heapGrowth))
+		p.group.Add("garbage collection", memory.Growth(memory.MaxGrowth))
 	}
 	p.group.Add("database", o.database)
 	p.group.Add("broker", b)

@@ -42,11 +42,12 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	}
 	defer flush()
 	addProcessors()
+	paceGatewayHeap(ctx)
 	checkDescriptors(log, slog.LevelWarn, "gateway.max_conns", c.Gateway.MaxConns)
 	p := newProcess(log, c)
 	defer func() { ended = errors.Join(ended, p.close()) }()
 
-	o := gatewayOptions{log: log, ownsHeap: true}
+	o := gatewayOptions{log: log}
 	if o.key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal())); err != nil {
 		return usageError{fmt.Errorf("gateway.cell_key = redacted: %w", err)}
 	}
@@ -87,9 +88,6 @@ type gatewayOptions struct {
 	// cacheControlData also keeps plans, keys and certificates in dir, for a start without the control database.
 	// `up` cannot start without it anyway.
 	cacheControlData bool
-
-	// ownsHeap lets the gateway set GOGC. Under `up`, the broker does.
-	ownsHeap bool
 }
 
 // gateway is a gateway being assembled.
@@ -115,9 +113,6 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	g := &gateway{process: p, options: o, brokers: brokers}
 	if err := g.newProxy(); err != nil {
 		return err
-	}
-	if o.ownsHeap {
-		limitHeapGrowth(g.cache)
 	}
 	if err := g.cache.Load(ctx); err != nil {
 		return fmt.Errorf("postgres.control_dsn: %w", err)

@@ -1,52 +1,29 @@
 package main
 
 import (
+	"context"
 	"os"
 	"runtime"
 	"runtime/debug"
 
-	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/internal/memory"
 )
-
-// heapGrowth is how far the heap may grow between collections, in percent. What lives long here is small beside what a
-// second of requests throws away, so the default of 100 would collect many times a second.
-const heapGrowth = 400
 
 func growHeap() {
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(heapGrowth)
+		debug.SetGCPercent(memory.MaxGrowth)
 	}
 }
 
-// A gateway's cache of clusters and keys does live long. Beyond manyClusters, the heap's growth falls in proportion, down to
-// minHeapGrowth, so that the garbage allowed for the cache stays at about 60 MiB.
-const (
-	manyClusters  = 6_000
-	minHeapGrowth = 25
-	// loadHeapGrowth applies while the cache is empty or has expired, because the next load can have any size.
-	loadHeapGrowth = 75
-)
+// gatewayGrowth is low because a gateway's heap is mostly connections, requests in flight and its cache of clusters. They grow with
+// the load, while a request leaves little garbage.
+const gatewayGrowth = memory.Growth(25)
 
-// limitHeapGrowth keeps GOGC in step with the size of the cache. Call it before the cache is loaded.
-func limitHeapGrowth(cache *plans.Cache) {
-	if os.Getenv("GOGC") != "" {
-		return
+// paceGatewayHeap sets GOGC by the live heap until ctx ends. It must start before the cache is loaded, which can have any size.
+func paceGatewayHeap(ctx context.Context) {
+	if os.Getenv("GOGC") == "" {
+		go func() { _ = gatewayGrowth.Run(ctx) }() // it cannot fail
 	}
-	current := loadHeapGrowth
-	debug.SetGCPercent(current)
-	cache.OnChange(func(_, next *plans.Snapshot) {
-		if growth := heapGrowthFor(len(next.Clusters())); growth != current { // setting it stops the world
-			current = growth
-			debug.SetGCPercent(growth)
-		}
-	})
-}
-
-func heapGrowthFor(clusters int) int {
-	if clusters == 0 {
-		return loadHeapGrowth
-	}
-	return max(minHeapGrowth, heapGrowth*manyClusters/max(clusters, manyClusters))
 }
 
 // Where there are few CPUs a process that is a gateway and nothing else runs three goroutines of each at once, up to

@@ -34,3 +34,12 @@ func TestOnlyMemoryWithPointersMultipliesTheHeap(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestALowGrowthStillAllowsASmallHeapItsGarbage(t *testing.T) {
+	t.Parallel()
+	for live, want := range map[uint64]int{minGrowth / 10: MaxGrowth, minGrowth: 100, 2 * minGrowth: 50, 100 * minGrowth: 25} {
+		if got := Growth(25).percent(live, live); got != want {
+			t.Errorf("GOGC is %d for %d live bytes, want %d", got, live, want)
+		}
+	}
+}
