@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/valyala/fasthttp"
 
@@ -280,6 +281,27 @@ func TestAPollAfterAnEmptyOneIsDetachedAtOnce(t *testing.T) {
 		if r, detached := c.read(), await(t, resumed); r.StatusCode != 200 || !detached {
 			t.Errorf("got %d %q, detached: %v", r.StatusCode, r.body, detached)
 		}
+	}
+}
+
+func TestAPollAfterALongWaitIsDetachedAtOnce(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) {
+		if strings.HasSuffix(string(ctx.Path()), "/slow") {
+			time.Sleep(longWait)
+		}
+		ctx.SetBodyString(`{"messages":[]}`)
+	}})
+	// Each detached period starts a goroutine, and the first line of a stack names it.
+	servers := make(chan string, 1)
+	w.gateway.log = slog.New(witness{slog.DiscardHandler, func() { servers <- strings.Fields(string(debug.Stack()))[1] }})
+	c := w.dial()
+	c.send(w.head("GET", "/api/v1/pop/queue/slow?wait=true"))
+	c.read()
+	first := await(t, servers)
+	c.send(w.head("GET", waiting))
+	if r, second := c.read(), await(t, servers); r.StatusCode != 200 || second == first {
+		t.Errorf("got %d %q, from goroutine %s again", r.StatusCode, r.body, first)
 	}
 }
 

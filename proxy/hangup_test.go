@@ -193,6 +193,35 @@ func TestTheMessagesOfAnAbandonedPopAreReleasedOrDelivered(t *testing.T) {
 	}
 }
 
+// The response comes before the poll is detached, and so before anything watches its client.
+func TestAQuickResponseToAnAbandonedPollIsReleased(t *testing.T) {
+	t.Parallel()
+	hungUp, acks := make(chan struct{}, 1), make(chan string, 1)
+	w := setup(t, options{
+		config: func(c *Config) { c.abandonGrace = testkit.Patience },
+		address: rawBroker(t, func(c net.Conn, r *http.Request, body string) bool {
+			if strings.HasPrefix(r.URL.Path, "/api/v1/ack") {
+				acks <- body
+				answerJSON(c, "200 OK", "[]")
+				return true
+			}
+			acks <- "" // the poll has arrived
+			<-hungUp
+			answerJSON(c, "200 OK", lateLease)
+			return false
+		}),
+	})
+	for _, c := range []*wireConn{w.dial(), w.dialTLS()} {
+		c.send(w.head("GET", waiting))
+		await(t, acks)
+		c.closeWrite()
+		hungUp <- struct{}{}
+		if r := c.read(); r.StatusCode != 204 || !strings.Contains(await(t, acks), `"status":"retry"`) {
+			t.Errorf("got %d %q, want 204 and the lease released", r.StatusCode, r.body)
+		}
+	}
+}
+
 func TestOrdinaryClientsAreNotTakenForGone(t *testing.T) {
 	t.Parallel()
 	read := func(w *world) string { return w.head("GET", "/api/v1/resources/queues") }

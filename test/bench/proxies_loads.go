@@ -50,6 +50,10 @@ func (t *target) awaitOne() []byte {
 	return t.get(pollPath + "consumerGroup=g&batch=1&wait=true&timeout=30000")
 }
 
+func (t *target) pollReady() []byte {
+	return t.get(popPath + "consumerGroup=g&batch=1&wait=true&timeout=30000")
+}
+
 func (t *target) ackOne() []byte {
 	const ids = `"transactionId":"` + anyID + `","partitionId":"` + anyID + `","leaseId":"` + anyID + `"`
 	return t.post(ackPath, []byte(`{`+ids+`,"consumerGroup":"g","status":"completed"}`))
@@ -73,6 +77,7 @@ var (
 	forbiddenPushes = traffic{request: (*target).push1KB, status: 403, conns: proxyConns}
 	singlePops      = traffic{request: (*target).popOne, status: 200, conns: proxyConns}
 	singleAcks      = traffic{request: (*target).ackOne, status: 200, conns: proxyConns}
+	readyPolls      = traffic{request: (*target).pollReady, status: 200, conns: proxyConns}
 	longPolls       = traffic{request: (*target).awaitOne, status: 200, conns: pollConns}
 )
 

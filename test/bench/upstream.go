@@ -107,9 +107,9 @@ func (u *upstream) serve() error {
 
 // The responses to a push, a pop and an ack.
 var (
-	pushed = answer(201, `[{"index":0,"message_id":"`+anyID+`","transaction_id":"`+anyID+`","queueName":"orders","status":"queued"}]`)
+	pushed    = answer(201, `[{"index":0,"message_id":"`+anyID+`","transaction_id":"`+anyID+`","queueName":"orders","status":"queued"}]`)
 	delivered = answer(200, `{"leaseId":"`+anyID+`","messages":[{"data":`+string(benchdata.Order(0, proxyBody))+`}]}`)
-	acked  = answer(200, `[{"index":0,"transactionId":"`+anyID+`","success":true}]`)
+	acked     = answer(200, `[{"index":0,"transactionId":"`+anyID+`","success":true}]`)
 )
 
 // alive answers a probe. Like a broker, the upstream offers a multiplexed connection.

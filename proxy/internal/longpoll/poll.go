@@ -2,6 +2,7 @@ package longpoll
 
 import (
 	"crypto/tls"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -36,8 +37,9 @@ type Poll struct {
 	*Request
 	Client *edge.Conn
 	Owner  Owner
+	Final  bool // its messages cannot be released, so the broker must learn of a hang-up at once
 
-	// DetachAtOnce skips detachAfter for a poll that is expected to wait. That saves a goroutine, a wake-up, and a change of a
+	// DetachAtOnce skips detachAfter for a poll that is expected to wait. That saves a wake-up, and a change of a
 	// timer for which the runtime scans the timers of all parked polls. No part of the broker's response may be buffered yet.
 	DetachAtOnce bool
 
@@ -73,11 +75,8 @@ func (p *Poll) TryDetach(ctx *fasthttp.RequestCtx, sent *upstream.Request, deadl
 	if waitIsOver {
 		return false
 	}
-	if !p.DetachAtOnce {
-		p.WatchClient()
-		if sent.ReadyWithin(detachAfter) {
-			return false
-		}
+	if !p.DetachAtOnce && p.respondsSoon(sent) {
+		return false
 	}
 	// Count first: a drain that began earlier is seen below, and one that begins later waits for this poll.
 	g := p.registry
@@ -89,6 +88,21 @@ func (p *Poll) TryDetach(ctx *fasthttp.RequestCtx, sent *upstream.Request, deadl
 	}
 	p.StopWatching()
 	p.state = detached
+	return true
+}
+
+// respondsSoon waits detachAfter for the broker. Watching the client would take a goroutine, so it checks for a hang-up afterwards
+// instead, and the owner releases the lease.
+func (p *Poll) respondsSoon(sent *upstream.Request) bool {
+	if p.Final || runtime.GOOS != "linux" { // elsewhere, HungUp sees nothing
+		p.WatchClient()
+	}
+	if !sent.ReadyWithin(detachAfter) {
+		return false
+	}
+	if !p.watching && netconn.HungUp(p.Client) {
+		p.Cancel(ErrClientGone)
+	}
 	return true
 }
 
