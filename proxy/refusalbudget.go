@@ -101,18 +101,21 @@ func (g *Gateway) clusterOfCredential(ex *exchange) *plans.Cluster {
 		return nil
 	}
 
-	// The request may have been refused before authentication, as for its path or query. Its own exchange stays anonymous.
-	// No signature is checked for that, since a stranger could make it costly.
 	snap := g.cache.Snapshot()
-	caller := &exchange{headers: ex.headers, client: ex.client, start: ex.start}
-	if g.authenticator.verifyWith(caller, snap, auth.Request{CachedOnly: true}) != nil {
+	caller := ex
+	if ex.cluster == nil {
+		// The request may have been refused before authentication, as for its path or query. Its own exchange stays anonymous.
+		// No signature is checked for that, since a stranger could make it costly.
+		caller = &exchange{headers: ex.headers, client: ex.client, start: ex.start}
+		if g.authenticator.verifyWith(caller, snap, auth.Request{CachedOnly: true}) != nil {
+			return nil
+		}
+		caller.cluster, _ = resolveCluster(caller, snap) // nil after an error
+	}
+	if !hasSomeRight(snap, &caller.principal, caller.cluster) {
 		return nil
 	}
-	cluster, e := resolveCluster(caller, snap)
-	if e != nil || !hasSomeRight(snap, &caller.principal, cluster) {
-		return nil
-	}
-	return cluster
+	return caller.cluster
 }
 
 func hasSomeRight(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster) bool {

@@ -198,7 +198,8 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 		if _, err := io.ReadFull(stream, body); err != nil {
 			return closing(e)
 		}
-		if !drainBody(stream, max(ex.drainLimit, maxIgnoredBody)) {
+		inMemory := size > 0 && size <= prefetched // the server drops what is left of it
+		if !inMemory && !drainBody(stream, max(ex.drainLimit, maxIgnoredBody)) {
 			return closing(e)
 		}
 		if int64(len(body)) != size {

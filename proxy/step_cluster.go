@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -169,8 +170,7 @@ func clusterBySlugOrID(name []byte, snap *plans.Snapshot) *plans.Cluster {
 			return snap.ClusterByID(id)
 		}
 	}
-	slug := bytes.ToLower(name)
-	return snap.ClusterBySlug(string(slug))
+	return snap.ClusterBySlug(strings.ToLower(string(name))) // unlike bytes.ToLower, it does not copy a name in lower case
 }
 
 // HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.

@@ -59,7 +59,9 @@ func (g *Gateway) parseHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 	if ex.headers.Origin != "" {
 		ex.target = g.hosts.locate(ex, g.cache.Snapshot())
 	}
-	e = g.acceptor.ApplyForwarded(rh, &ex.client)
+	if ex.headers.Forwarded {
+		e = g.acceptor.ApplyForwarded(rh, &ex.client)
+	}
 	ex.hsts = g.wantsHSTS(ex)
 	return e
 }

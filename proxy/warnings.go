@@ -39,28 +39,30 @@ const (
 
 var codeMember = []byte(`,"code":"`)
 
-// linkError adds the member "docs" to an error body, whether the gateway, a broker or a mount wrote it. It edits the
-// response's pooled buffer, so that a flood of refusals allocates nothing for it.
+// linkError adds the member "docs" to an error body that a broker or a mount wrote.
 func (g *Gateway) linkError(r *fasthttp.Response) {
-	if !g.servesManual || r.StatusCode() < fasthttp.StatusBadRequest {
+	if r.StatusCode() < fasthttp.StatusBadRequest {
 		return
 	}
-	body := r.Body()
-	object := bytes.TrimSuffix(body, []byte{'\n'})
 	// The last match is the error's own code: wire.Error.AppendJSON puts a route's members, which may hold user data, first.
-	at := bytes.LastIndex(object, codeMember)
-	if at < 0 || object[len(object)-1] != '}' {
+	if at := bytes.LastIndex(r.Body(), codeMember); at >= 0 {
+		code, _, _ := bytes.Cut(r.Body()[at+len(codeMember):], []byte{'"'})
+		g.linkCode(r, wire.Code(code))
+	}
+}
+
+// linkCode adds the member "docs" for a known code. It edits the response's pooled buffer, so that a flood of refusals allocates
+// nothing for it.
+func (g *Gateway) linkCode(r *fasthttp.Response, code wire.Code) {
+	object, hadNewline := bytes.CutSuffix(r.Body(), []byte{'\n'})
+	linked, isObject := bytes.CutSuffix(object, []byte{'}'})
+	if !g.servesManual || !isObject || code.Text() == "" {
 		return
 	}
-	code, _, _ := bytes.Cut(object[at+len(codeMember):], []byte{'"'})
-	if wire.Code(code).Text() == "" {
-		return
-	}
-	linked := object[:len(object)-1] // without the closing brace
 	linked = append(linked, docsMember...)
 	linked = append(linked, code...)
 	linked = append(linked, `"}`...)
-	if hadNewline := len(body) > len(object); hadNewline {
+	if hadNewline {
 		linked = append(linked, '\n')
 	}
 	r.SwapBody(linked)

@@ -31,7 +31,7 @@ func WriteNoContent(ctx *fasthttp.RequestCtx) {
 // e.Close the connection ends after the answer, lingering so that the answer survives input that is still coming.
 func WriteError(ctx *fasthttp.RequestCtx, e *wire.Error, requestID string) {
 	h := &ctx.Response.Header
-	h.Set(wire.HeaderRequestID, requestID)
+	SetRequestID(h, requestID)
 	if s := e.RetryAfterSeconds(); s > 0 {
 		h.Set(wire.HeaderRetryAfter, strconv.Itoa(s))
 	}

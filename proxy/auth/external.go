@@ -50,7 +50,7 @@ func (v *Verifier) parseWithKnownKeys(i *plans.Issuer, src *source, token string
 	}
 	s := v.newSession(c)
 	s.principal.JTI = issuedID(i, c.ID)
-	f := &External{Issuer: i, Subject: c.Subject, source: src, generation: generation}
+	f := &External{Issuer: i, Subject: c.Subject, qualified: qualifiedSubject(i, c.Subject), source: src, generation: generation}
 	for n := range i.Rules {
 		if rule := &i.Rules[n]; rule.Matches(c.Values) {
 			f.Rules = append(f.Rules, rule)

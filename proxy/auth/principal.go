@@ -36,6 +36,7 @@ type External struct {
 	Subject string             // "sub" of the token
 	Rules   []*plans.ClaimRule // that the token meets
 
+	qualified  string // see Principal.Subject
 	source     *source
 	generation uint64 // of the keys that verified it
 }
@@ -47,10 +48,12 @@ func (p *Principal) Subject() string {
 	case p.Key != nil:
 		return p.Key.PublicID
 	case p.External != nil:
-		return p.External.Issuer.Name + ":" + p.External.Subject
+		return p.External.qualified
 	}
 	return p.User.String()
 }
+
+func qualifiedSubject(i *plans.Issuer, subject string) string { return i.Name + ":" + subject }
 
 // issuedBefore reports whether a token came into being before an instant, zero being none. One that does not say when is
 // always that old.

@@ -78,8 +78,7 @@ func refuseToken(err error, issuer *plans.Issuer) *wire.Error {
 		return t.hidden()
 	}
 	if issuer != nil && validSubject(issuer, cause.Claims.Subject) {
-		holder := Principal{External: &External{Issuer: issuer, Subject: cause.Claims.Subject}}
-		t.Subject = holder.Subject()
+		t.Subject = qualifiedSubject(issuer, cause.Claims.Subject)
 	}
 	return t.disclosed()
 }

@@ -252,8 +252,10 @@ func (p *Principal) revoked(snap *plans.Snapshot, tenant uuid.UUID) bool {
 	if p.JTI != "" && snap.Revoked(p.JTI) || p.SID != "" && snap.Revoked(p.SID) {
 		return true
 	}
-	if c := snap.ClusterByID(p.Cluster); c != nil {
-		tenant = c.TenantID
+	if p.Cluster != uuid.Nil {
+		if c := snap.ClusterByID(p.Cluster); c != nil {
+			tenant = c.TenantID
+		}
 	}
 	if p.issuedBefore(snap.TokensSince(tenant, "")) {
 		return true

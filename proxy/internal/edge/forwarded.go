@@ -94,6 +94,12 @@ func (a *Acceptor) ApplyForwarded(h *fasthttp.RequestHeader, c *Client) *wire.Er
 
 const headerRealIP = "X-Real-IP"
 
+// isForwardingHeader reports whether ApplyForwarded reads a header.
+func isForwardingHeader(name []byte) bool {
+	return EqualLower(name, "x-forwarded-for") || EqualLower(name, "x-forwarded-proto") || EqualLower(name, "x-real-ip") ||
+		EqualLower(name, "forwarded")
+}
+
 // claim adds to c.Claimed the hops before c.Addr, from the last one back. It stops at a public address: a proxy there is the
 // tenant's own, and counts as the client.
 func (c *Client) claim(hops []string) {

@@ -22,6 +22,7 @@ type Headers struct {
 	BadEncoding   bool      // any other Content-Encoding, or gzip twice
 	HasActCluster bool
 	Conditional   bool // If-Match, If-None-Match or If-Unmodified-Since
+	Forwarded     bool // one of the headers that ApplyForwarded reads
 	HasBody       bool // declares a body: Content-Length above 0, or chunked
 }
 
@@ -74,6 +75,7 @@ func ParseHeaders(raw []byte, http11 bool, maxHeaders int) (Headers, *wire.Error
 		if name[0]|0x20 == 'i' && (EqualLower(name, "if-match") || EqualLower(name, "if-none-match") || EqualLower(name, "if-unmodified-since")) {
 			h.Conditional = true
 		}
+		h.Forwarded = h.Forwarded || isForwardingHeader(name)
 		switch len(name) {
 		case len("Host"):
 			if EqualLower(name, "host") {
