@@ -78,7 +78,8 @@ func (w *world) makeControlDatabase(ctx context.Context, name string, st *stage)
 // add creates a tenant on the plan pro with other limits, and lets it trust the provider.
 func (c *customers) add(ctx context.Context, db *pgxpool.Pool, slug string, limits map[string]any) error {
 	const unusedBroker = "http://127.0.0.1:1" // each gateway is given its upstream
-	made, err := bootstrap.Bootstrap(ctx, db, bootstrap.Request{Tenant: slug, Cluster: slug, Plan: "pro", Cell: "local", BaseURL: unusedBroker})
+	request := bootstrap.Request{Tenant: slug, Cluster: slug, Plan: "pro", Cell: "local", BaseURL: unusedBroker}
+	made, err := bootstrap.Bootstrap(ctx, db, request)
 	if err != nil {
 		return err
 	}

@@ -96,17 +96,35 @@ func (w *world) sending(s scene, t traffic) func(context.Context, time.Duration)
 
 // send measures one kind of traffic. It fails at the first response with another status.
 func (st *stage) send(ctx context.Context, d time.Duration, t traffic) (sample, error) {
-	conns, hangUp, err := st.target.connect(t.conns)
-	if err != nil {
-		return sample{}, err
-	}
-	defer hangUp()
-	requests, turns := st.requestsOf(t), make([]int, t.conns)
-	return st.measure(ctx, d, calls{workers: t.conns, perSecond: t.perSecond, call: func(i int) error {
+	requests := st.requestsOf(t)
+	conns, turns := make([]*conn, t.conns), make([]int, t.conns)
+	defer func() {
+		for _, c := range conns {
+			if c != nil {
+				c.Close()
+			}
+		}
+	}()
+	call := func(i int) error {
 		own := requests[i%len(requests)]
 		turns[i]++
 		return conns[i].expect(t.status, "request", own[turns[i]%len(own)])
-	}})
+	}
+	// A gateway limits the time until a connection's first request, so few handshakes run together and each is followed by a request.
+	dialing := make(chan struct{}, handshakeConns)
+	err := workers(t.conns, func(i int) (err error) {
+		dialing <- struct{}{}
+		conns[i], err = st.target.dial()
+		<-dialing
+		if err != nil {
+			return err
+		}
+		return call(i)
+	})
+	if err != nil {
+		return sample{}, err
+	}
+	return st.measure(ctx, d, calls{workers: t.conns, perSecond: t.perSecond, call: call})
 }
 
 // requestsOf returns, for each tenant that sends the traffic, a request with each of its tokens.

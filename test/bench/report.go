@@ -82,7 +82,7 @@ func (g *group) columns() []column {
 			cpuColumn("upstream CPU µs/request", func(s sample) time.Duration { return s.upstream }),
 			cpuColumn("loader CPU µs/request", func(s sample) time.Duration { return s.loader }),
 			column{"Redis CPU µs/request", func(r []sample) string { return cell(r, func(s sample) float64 { return us(s.redis) }) }},
-			column{"PostgreSQL CPU µs/request", func(r []sample) string { return cell(r, func(s sample) float64 { return us(s.postgres) }) }},
+			cpuColumn("PostgreSQL CPU µs/request", func(s sample) time.Duration { return s.postgres }),
 		)
 	}
 	return append(
