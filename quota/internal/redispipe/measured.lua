@@ -11,21 +11,21 @@ local floor = math.floor
 local TICK, DAY_MS = 1e4, 86400e3 -- as in the decision script
 local at, measured, limit = time_of(ARGV[1]) - ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 
-if at <= tonumber(redis.call('HGET', KEYS[1], 'at') or -1) then return {0} end
-
-local usage, included = measured, {}
+local usage, included, blocked = measured, {}, '0'
 local fields = redis.call('HGETALL', KEYS[1])
 for i = 1, #fields, 2 do
-  local tick = tonumber(string.match(fields[i], '^d:(%d+)$'))
-  if tick and tick < floor(at / TICK) then
-    included[#included + 1] = fields[i]
+  local name, value = fields[i], fields[i + 1]
+  if name == 'at' and at <= tonumber(value) then return {0} end
+  if name == 'blocked' then blocked = value end
+  local tick = string.match(name, '^d:(%d+)$')
+  if tick and tonumber(tick) < floor(at / TICK) then
+    included[#included + 1] = name
   elseif tick then
-    usage = usage + fields[i + 1]
+    usage = usage + value
   end
 end
 if #included > 0 then redis.call('HDEL', KEYS[1], unpack(included)) end
 
-local blocked = redis.call('HGET', KEYS[1], 'blocked') or '0'
 if limit < 0 then
   blocked = '0'
 elseif measured >= limit then
