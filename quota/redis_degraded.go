@@ -57,7 +57,7 @@ func (f *fleet) resume(l *ledger, t int64) {
 		u.Debit = max(0, min(u.Debit, (b.Capacity-b.Level)/gateways))
 		u.Excess = min(u.Excess, b.Excess)
 		// The level already reflects the debit, which the script applies after the ceiling.
-		u.Ceiling, u.HasCeiling = b.Level+u.Debit, b.Configured
+		u.Ceiling, u.HasCeiling = b.Level+u.Debit, b.Level < b.Capacity
 	}
 	for _, i := range clusterRates {
 		report(&s.rates[i], &acc.buckets[i])
@@ -68,6 +68,9 @@ func (f *fleet) resume(l *ledger, t int64) {
 		s.noteKey(k)
 	}
 	l.restate()
+	if s.slots.change != 0 {
+		s.slots.reportAt = immediately
+	}
 	f.sync(l, t)
 }
 

@@ -125,3 +125,26 @@ func TestManyPollsAreRestatedAfterDataLoss(t *testing.T) {
 		t.Errorf("five seconds after Redis lost its data, %d polls were parked beyond the 1,500 of the plan", extra)
 	}
 }
+
+// Recovery must not overload Redis again: it is spread over rounds, and leases that the outage did not touch stay as they are.
+func TestRecoveryFromAnOutageIsPaced(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 1, 0, free)
+	g := l.gateways[0]
+	l.lease(g, 10)
+	l.pass(time.Second)
+	lease := &g.shard(l.cluster.ID).all()[l.cluster.ID].sync.rates[limitMessages].lease
+	expires := lease.expires
+	timeOut(g)
+	for range 3 * callsPerRound {
+		admit(t, g, clusterWith(free), push(1), l.now)
+	}
+	reconnect(l.now, g)
+	if waiting := len(g.fleet().due); waiting < 2*callsPerRound-1 {
+		t.Errorf("%d clusters wait for later rounds, want two thirds of %d", waiting, 3*callsPerRound)
+	}
+	l.pass(time.Second)
+	if lease.expires != expires {
+		t.Error("the untouched lease was renewed")
+	}
+}

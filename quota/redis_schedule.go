@@ -18,7 +18,7 @@ func (f *fleet) schedule(l *ledger, t int64) {
 // A round of tend sends a limited number of calls, since a long queue of them would exceed redis.budget.
 const (
 	tendEvery      = 50 * time.Millisecond
-	callsPerRound  = 64
+	callsPerRound  = 32
 	roundsPerQueue = 50 // a long queue may send this part of itself instead
 )
 
@@ -53,12 +53,21 @@ func (f *fleet) visit(l *ledger, t int64) (sent bool) {
 		return false
 	}
 	s.scheduledAt = never
+	syncing, renewSlotsAt := s.syncing, s.renewSlotsAt
+	if terms := f.terms.Load(); s.terms != terms {
+		s.terms = terms
+		l.recall("")
+	}
+	if identity := f.identity.Load(); s.identity != identity { // Redis has lost its data
+		s.identity, s.renewSlotsAt = identity, immediately
+	}
 	if restates := f.restates.Load(); s.restated != restates {
 		s.restated = restates
 		l.restate()
 	}
 	f.syncMode(l, t)
-	return f.sync(l, t)
+	f.sync(l, t)
+	return s.syncing != syncing || len(l.acc.parked) > 0 && s.renewSlotsAt != renewSlotsAt
 }
 
 // restateAll schedules all clusters to report what they hold, after Redis may have lost data or the terms of leases have changed.
@@ -82,13 +91,9 @@ func (f *fleet) returnAll(now time.Time) {
 	}
 }
 
-// restate makes a locked ledger's leases, parked polls and usage due.
+// restate makes a locked ledger's usage due.
 func (l *ledger) restate() {
 	acc, s := &l.acc, l.sync
-	l.recall("")
-	if acc.active[limitParked] && len(acc.parked) > 0 {
-		s.slots.reportAt = immediately
-	}
 	if s.storage.reportAt != never {
 		s.storage.reportAt = immediately
 	}

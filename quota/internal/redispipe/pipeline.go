@@ -17,8 +17,7 @@ import (
 const LaneCount = 2
 
 // maxPipeline bounds the calls of one round trip, so that a burst does not keep Redis from the other gateways for long.
-// A slow call counts as slowCalls.
-const maxPipeline, slowCalls = 128, 16
+const maxPipeline = 128
 
 // maxQueue bounds the calls waiting in a lane. Beyond it Redis is too slow and counts as unavailable.
 const maxQueue = 1 << 15
@@ -31,7 +30,7 @@ type Call struct {
 	Script *redis.Script
 	Keys   []string
 	Args   []any
-	Slow   bool // it takes Redis several times as long as a decision
+	Cost   int // how many calls it counts as in a round trip; 0 means one
 
 	// Then, if set, is called when the call has ended.
 	Then func(*Call)
@@ -162,10 +161,7 @@ func (p *Pipeline) roundTrip(l *lane) {
 	l.mu.Lock()
 	n := 0
 	for room := maxPipeline; n < len(l.queue) && room > 0; n++ {
-		room--
-		if l.queue[n].Slow {
-			room -= slowCalls - 1
-		}
+		room -= max(1, l.queue[n].Cost)
 	}
 	calls := append([]*Call(nil), l.queue[:n]...)
 	l.queue = append(l.queue[:0], l.queue[n:]...)

@@ -11,13 +11,13 @@ import (
 )
 
 // After an outage, every cluster renews its leases at once. A full pipeline of those calls would start the next outage.
-func TestARoundTripHasFewSlowCalls(t *testing.T) {
+func TestARoundTripHasFewCostlyCalls(t *testing.T) {
 	var sizes []int
 	p := Pipeline{Budget: time.Minute, Observe: func(calls int, _ time.Duration, _ error) { sizes = append(sizes, calls) }}
 	p.Configure(redistest.Options(t), nil, nil)
 	key := "test:" + uuid.NewString()
 	for i := range 16 + 130 {
-		p.Send(0, &Call{Script: Month, Keys: []string{key}, Slow: i < 16})
+		p.Send(0, &Call{Script: Month, Keys: []string{key}, Cost: 16 * max(0, min(1, 16-i))})
 	}
 	p.Flush(0)
 	if err := p.Close(); err != nil || !slices.Equal(sizes, []int{8, 8, 128, 2}) {
