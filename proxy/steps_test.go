@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -229,7 +230,9 @@ func TestFailedPushReservesNoName(t *testing.T) {
 			if r := w.ask(w.push(aPush)); r.StatusCode != c.status {
 				t.Fatalf("got %d %q", r.StatusCode, r.body)
 			}
-			if n := w.gateway.limiter.Snapshot(w.cluster, time.Now()).Queues; n == nil || *n != c.queues {
+			limits := w.gateway.limiter.Status(t.Context(), w.cluster, time.Now()).Limits
+			queues := slices.IndexFunc(limits, func(l quota.LimitStatus) bool { return l.Name == plans.LimitQueues })
+			if n := limits[queues].Used; n == nil || *n != int64(c.queues) {
 				t.Errorf("the cluster is counted with %v queues, want %d", n, c.queues)
 			}
 		})
