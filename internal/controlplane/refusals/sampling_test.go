@@ -104,7 +104,7 @@ func TestFloodingClustersGetEqualShares(t *testing.T) {
 	t.Parallel()
 	g, clusters := newGateway(), newClusters(100)
 	senders := slices.Concat(clusters, slices.Repeat(clusters[:1], 100)) // the first sends half of all
-	g.flood(senders, overRate, 4, 5*keptHalfLife) // it first gets less, to make up for its burst
+	g.flood(senders, overRate, 4, 5*keptHalfLife)                        // it first gets less, to make up for its burst
 	kept := g.flood(senders, overRate, 4, time.Minute)
 	for _, n := range kept[len(clusters):] {
 		kept[0] += n
