@@ -11,6 +11,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
 )
 
 // change replaces acme by what f makes of a copy, for its key too.
