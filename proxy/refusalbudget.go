@@ -105,7 +105,7 @@ func (g *Gateway) clusterOfCredential(ex *exchange) *plans.Cluster {
 	caller := ex
 	if ex.cluster == nil {
 		// The request may have been refused before authentication, as for its path or query. Its own exchange stays anonymous.
-		// No signature is checked for that, since a stranger could make it costly.
+		// No signature is checked for that, since an untrusted client could make it costly.
 		caller = &exchange{headers: ex.headers, client: ex.client, start: ex.start}
 		if g.authenticator.verifyWith(caller, snap, auth.Request{CachedOnly: true}) != nil {
 			return nil

@@ -70,7 +70,7 @@ func (f *fleet) visit(l *ledger, t int64) (sent bool) {
 	return s.syncing != syncing || len(l.acc.parked) > 0 && s.renewSlotsAt != renewSlotsAt
 }
 
-// restateAll schedules all clusters to report what they hold, after Redis may have lost data or the terms of leases have changed.
+// restateAll has tend visit every cluster, after an outage, a loss of data or a change of the terms of leases.
 func (f *fleet) restateAll() {
 	f.restates.Add(1)
 	f.due = nil
