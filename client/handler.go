@@ -203,7 +203,7 @@ func (d *delivery) await(ctx context.Context, messages []Message, h func(context
 			_, _ = result.cause.Error(), errors.Is(result.cause, errGoexit)
 		}
 	}()
-	began, stopped := time.Now(), d.work.Done()
+	began, stopped := time.Now(), d.handling.Done()
 	var abandon <-chan time.Time
 	if d.o.HandlerTimeout > 0 {
 		abandon = time.After(max(d.o.HandlerTimeout, d.o.HandlerTimeout+abandonAfter)) // the sum may overflow

@@ -36,8 +36,8 @@ const (
 	leaseGone
 )
 
-// register lists the partitions of d with its client until the returned function is called.
-func (d *delivery) register() (unregister func()) {
+// register lists the partitions of d with its client until unregister.
+func (d *delivery) register() {
 	d.partitions = map[string]*leasedPartition{}
 	for i := range d.messages {
 		m := &d.messages[i]
@@ -51,12 +51,14 @@ func (d *delivery) register() (unregister func()) {
 		d.c.leased.Store(leaseKey{leaseID, id}, p)
 	}
 	batches.add(d.messages, d.o.Lease)
-	return func() {
-		for id := range d.partitions {
-			batches.forget(leaseKey{leaseID, id})
-			d.c.leased.Delete(leaseKey{leaseID, id})
-			deferring.Delete(leaseKey{leaseID, id})
-		}
+}
+
+func (d *delivery) unregister() {
+	for id := range d.partitions {
+		key := leaseKey{d.messages[0].LeaseID, id}
+		batches.forget(key)
+		d.c.leased.Delete(key)
+		deferring.Delete(key)
 	}
 }
 
