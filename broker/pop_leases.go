@@ -7,6 +7,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
@@ -50,7 +51,7 @@ func (p *popCall) newLeaseSet(queue *store.Queue) leaseSet {
 // declareLeases tells the ready set how much a long poll can take, so that other pops leave it its part of a burst. queue may be nil.
 func (p *popCall) declareLeases(queue *store.Queue) {
 	if p.req.Wait && p.req.maxLeases > 1 && (queue == nil || !p.req.waitsForFullBatch(queue)) {
-		p.waiter.WantLeases(p.req.maxLeases, p.req.maxMessages)
+		p.waiter.WantLeases(min(p.req.Leases, p.req.maxLeases), p.req.maxMessages)
 	}
 }
 
@@ -78,6 +79,7 @@ func (s *leaseSet) topUp() []*claimed {
 			s.pop.waiter.Return(databaseBackoff) // the next pop reports the error if it persists
 		}
 	}
+	s.pop.claim.responseFull = s.room() == 0
 	s.pop.decayMemoryEstimate(s.memory)
 	return s.got
 }
@@ -122,6 +124,9 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 	for i, c := range candidates[:n] {
 		claims[i] = p.newClaim([]int64{c.Partition}, gates[i])
 		claims[i].Budget, claims[i].Memory = s.batch, s.memory
+		if p.req.Prefetch > 0 && len(s.got)+i >= p.req.Leases { // the leases of free workers come first
+			claims[i].Prefetch, claims[i].Worker = true, lease.MarkPrefetched(claims[i].Worker, true)
+		}
 		cached[i] = p.useCachedSegment(&claims[i], c.Segment)
 	}
 

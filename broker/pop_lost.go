@@ -58,10 +58,13 @@ func (p *popCall) forgetIfRepeatable() {
 }
 
 func (r *popRequest) newLeaseID() uuid.UUID {
+	var id uuid.UUID
 	if r.leaseIDs == nil {
-		return r.leaseShare().Stamp(httpkit.NewUUID())
+		id = httpkit.NewUUID()
+	} else {
+		id = r.leaseIDs.Next()
 	}
-	return r.leaseShare().Stamp(r.leaseIDs.Next())
+	return r.leaseShare().Stamp(lease.MarkPrefetched(id, false))
 }
 
 // isLost reports whether the client has already released the pop.

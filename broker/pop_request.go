@@ -37,8 +37,10 @@ type popRequest struct {
 	deadline  time.Time
 	leaseIDs  *lease.IDs // nil unless the request has a pop id
 
+	planAllowsPrefetch bool
+
 	// Set by chooseSize.
-	maxLeases     int             // 0: the query has no leases, or options that rule them out
+	maxLeases     int             // with those to prefetch; 0: the query has no leases, or options that rule them out
 	maxMessages   int             // per lease
 	maxPartitions int             // partitions to lease; 0: no limit
 	maxCandidates int             // partitions to examine in one claim
@@ -111,6 +113,7 @@ func (p *popCall) chooseSize() {
 	}
 	if partitions == 1 && !req.AutoAck && (req.chosen == nil || req.PartitionsGiven) {
 		req.maxLeases = min(req.Leases, maxLeasesPerPop)
+		p.addPrefetch()
 	}
 }
 

@@ -56,6 +56,9 @@ func appendRequestHeaders(
 	if ex.next != nil {
 		dst = ex.next.appendWaitHeader(dst)
 	}
+	if ex.mayPrefetch() {
+		dst = append(dst, "\r\n"+wire.HeaderPrefetch+": true"...)
+	}
 	if ex.hasPopID() {
 		dst = append(dst, "\r\n"+wire.HeaderPopID+": "...)
 		dst = append(dst, ex.headers.PopID.String()...)

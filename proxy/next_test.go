@@ -174,6 +174,27 @@ func TestThePlanBoundsLeases(t *testing.T) {
 	}
 }
 
+func TestPrefetchingNeedsRoomInThePlan(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{contents: func(w *world) {
+		w.cluster.Limits = plans.Limits{
+			RequestsPerSecond: one(0.001), RequestsBurst: one(7.0), MessagesPerSecond: one(1000.0), MessagesBurst: one(30.0),
+		}
+	}, broker: brokerWithNext(bothEmpty, responding(200, aBatch))})
+	for _, tt := range []struct{ query, forwarded, allowed string }{
+		{"batch=1", "batch=1", ""},
+		{"leases=10&prefetch=90", "leases=10&prefetch=20", "true"},
+		{"prefetch=90", "?prefetch=30", "true"},
+		{"leases=90&prefetch=5", "?leases=30", ""}, // less than half of the request burst is left
+	} {
+		w.ask(w.head("GET", "/api/v1/pop/queue/q?"+tt.query))
+		got := await(t, w.broker.seen)
+		if allowed := got.header(wire.HeaderPrefetch); !strings.HasSuffix(got.target, tt.forwarded) || allowed != tt.allowed {
+			t.Errorf("%s is forwarded as %s with the header %q, want %s and %q", tt.query, got.target, allowed, tt.forwarded, tt.allowed)
+		}
+	}
+}
+
 func TestAnAckWaitsAsAPoll(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

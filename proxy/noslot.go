@@ -79,7 +79,7 @@ func (ex *exchange) foundNothing(a *upstream.Response) bool {
 // popKey is the same for pops that read the same messages in the same way.
 func (ex *exchange) popKey() uint64 {
 	q := ex.pop
-	q.Timeout, q.Leases = 0, 0
+	q.Timeout, q.Leases, q.Prefetch = 0, 0, 0
 	key := append(make([]byte, 0, 256), ex.cluster.ID[:]...)
 	key = append(wire.AppendPath(key, ex.route, ex.params), '?')
 	return xxhash.Sum64(ex.appendPopQuery(key, q))

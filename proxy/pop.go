@@ -39,7 +39,7 @@ func (ex *exchange) limitLeases() {
 	if ex.next != nil {
 		q = &ex.next.Query
 	}
-	if q.Leases <= 1 {
+	if q.Leases+q.Prefetch <= 1 {
 		return
 	}
 	limits := &ex.cluster.Limits
@@ -47,9 +47,22 @@ func (ex *exchange) limitLeases() {
 	if limits.DeliveryPerSecond == nil {
 		name, burst = plans.LimitMessages, limits.MessagesBurst
 	}
-	if burst != nil && *burst < float64(q.Leases) && limits.Mode(name) == plans.Enforce {
-		q.Leases = max(int(*burst), 1)
+	if burst != nil && *burst < float64(q.Leases+q.Prefetch) && limits.Mode(name) == plans.Enforce {
+		most := max(int(*burst), 1)
+		q.Leases = min(q.Leases, most)
+		q.Prefetch = most - q.Leases
 	}
+}
+
+// mayPrefetch reports whether the request has a pop for which the plan has room to spare. Near a rate, prefetching would
+// only spend the burst sooner.
+func (ex *exchange) mayPrefetch() bool {
+	q, nearest := &ex.pop, &ex.report
+	if ex.next != nil {
+		q, nearest = &ex.next.Query, &ex.next.report
+	}
+	nearRate := nearest.Window > 0 && nearest.Mode == plans.Enforce && nearest.Remaining < nearest.Limit/2
+	return q.Leases+q.Prefetch > 0 && !nearRate
 }
 
 // emptyPop returns the body of a pop without messages, or nil if its response is 204.

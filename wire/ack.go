@@ -22,6 +22,7 @@ type AckItem struct {
 	Delay         time.Duration // delayMs: how long the redelivery waits
 	DelayGiven    bool          // the ack has a delayMs, which replaces the queue's backoff even if it is 0
 	HoldPartition bool          // all jobs of an unordered partition wait for Delay
+	Unstarted     bool          // no handler has seen the job, which was prefetched
 }
 
 // AckRequest is a scanned ack body. Group is QueueModeGroup when absent or null.

@@ -170,6 +170,9 @@ func AppendPopAnswer(dst []byte, a *PopAnswer) []byte {
 	if a.Leases {
 		dst = append(dst, `,"leases":true`...)
 	}
+	if a.Prefetch {
+		dst = append(dst, `,"prefetch":true`...)
+	}
 	if p := a.Autopilot; p != nil {
 		dst = append(dst, `,"autopilot":{"partitions":`...)
 		dst = strconv.AppendInt(dst, int64(p.Partitions), 10)

@@ -231,6 +231,7 @@ var popParameterDocs = map[string]string{
 	"batch":            "The most messages to return in a lease.",
 	"partitions":       "The most partitions from which to fill the batch.",
 	"leases":           "Return up to this many separate leases, one for each free worker.",
+	"prefetch":         "Return up to this many leases beyond those of free workers, after a response has offered that.",
 	"autoAck":          "Complete the messages on delivery, so that they arrive at most once.",
 	"wait":             "Wait for messages if there are none.",
 	"timeout":          "How long to wait, in milliseconds.",

@@ -25,6 +25,7 @@ type PopQuery struct {
 	Namespace        string        // of a discovery pop: exact, "" matches any; ignored by the other forms
 	Task             string        // likewise
 	Leases           int           // the most separate leases to return, each of up to Batch messages; 0 when absent
+	Prefetch         int           // the leases that the client wants beyond Leases, for which it has no free worker yet
 }
 
 // PollMargin returns how long before the end of its time a waiting poll is answered. SDKs give up at exactly that end; an
@@ -51,6 +52,7 @@ type Message struct {
 	LastAttempt     bool // no retry is left; false is omitted
 	RetryBackoffMs  int  // the queue's option; 0 is omitted
 	Unordered       bool // the queue's option; false is omitted
+	Charged         bool // a worker has returned it unstarted, so this first attempt is paid for; not rendered
 
 	// The message's own lease, in a response with several. If LeaseID is "", both are those of the PopAnswer.
 	LeaseID        string
@@ -72,6 +74,7 @@ type PopAnswer struct {
 	Conflict   bool // the caller asked for it, and its group was first registered without: these are all messages
 	Autopilot  *Autopilot
 	Leases     bool // the query has leases, and this kind of pop supports it
+	Prefetch   bool // the client may prefetch with its next pop
 }
 
 // Autopilot is what the broker chose for a pop that left it the choice.

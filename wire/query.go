@@ -21,7 +21,7 @@ const (
 // The known keys of a pop.
 var popKeys = [...]string{
 	"batch", "partitions", "autoAck", "wait", "timeout", "leaseSeconds", "consumerGroup", "subscriptionMode",
-	"subscriptionFrom", "conflation", "autopilot", "namespace", "task", "where", "leases",
+	"subscriptionFrom", "conflation", "autopilot", "namespace", "task", "where", "leases", "prefetch",
 }
 
 // ParsePopQuery parses the raw query string of a pop once; every failure is InvalidRequest. Keys are matched as by
@@ -33,8 +33,14 @@ func ParsePopQuery(query []byte) (PopQuery, error) {
 	if err == nil {
 		err = q.checkStart()
 	}
+	if q.OnlyPrefetches() {
+		q.Wait = false // a job that arrives later belongs to a free worker
+	}
 	return q, err
 }
+
+// OnlyPrefetches reports whether the pop states that it has no free worker.
+func (q *PopQuery) OnlyPrefetches() bool { return q.Leases == 0 && q.Prefetch > 0 }
 
 // checkStart refuses a start that would be ignored, so that the whole backlog would run.
 func (q *PopQuery) checkStart() error {
@@ -151,6 +157,10 @@ func (q *PopQuery) set(key, value string) (err error) {
 		if q.Leases, err = queryInt(key, value); err == nil && q.Leases < 0 {
 			err = Errorf(InvalidRequest, "leases must not be negative")
 		}
+	case "prefetch":
+		if q.Prefetch, err = queryInt(key, value); err == nil && q.Prefetch < 0 {
+			err = Errorf(InvalidRequest, "prefetch must not be negative")
+		}
 	case "leaseSeconds":
 		if q.LeaseSeconds, err = queryInt(key, value); err == nil && q.LeaseSeconds < 0 {
 			err = Errorf(InvalidRequest, "leaseSeconds must not be negative; omit it to use the queue's leaseTime")
@@ -253,6 +263,9 @@ func (q PopQuery) AppendQuery(dst []byte) []byte {
 	}
 	if q.Leases > 0 {
 		a.number("leases", int64(q.Leases))
+	}
+	if q.Prefetch > 0 {
+		a.number("prefetch", int64(q.Prefetch))
 	}
 	a.flag("autoAck", q.AutoAck)
 	a.flag("wait", q.Wait)

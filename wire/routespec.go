@@ -86,6 +86,7 @@ var (
 		{name: "batch", kind: "integer", def: DefaultBatch},
 		{name: "partitions", kind: "integer", def: 1},
 		{name: "leases", kind: "integer"},
+		{name: "prefetch", kind: "integer"},
 		{name: "autoAck", kind: "boolean", def: false},
 		{name: "wait", kind: "boolean", def: false},
 		{name: "timeout", kind: "integer", def: DefaultTimeout.Milliseconds()},

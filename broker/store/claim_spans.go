@@ -45,6 +45,9 @@ const (
 	spanOnHold
 )
 
+// budgetPrefetch is the budget of a claim with Prefetch, as described in routines/00_constants.sql.
+const budgetPrefetch = -1
+
 // claimSpans serves the pops of unordered queues, and marks them as done for the ordered routines.
 func (s *Store) claimSpans(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
 	var slots []slot
@@ -178,7 +181,7 @@ func (r *spanRows) equalPops(x, y slot) bool {
 	a, b := &r.b.claims[x.claim], &r.b.claims[y.claim]
 	return len(a.Candidates) == 1 && slices.Equal(a.Candidates, b.Candidates) && a.Group == b.Group && a.gate(0) == b.gate(0) &&
 		a.Budget == b.Budget && a.Bytes == b.Bytes && a.Memory == b.Memory && a.AutoAck == b.AutoAck && a.WindowFull == b.WindowFull &&
-		r.cached(x) == r.cached(y)
+		a.Prefetch == b.Prefetch && r.cached(x) == r.cached(y)
 }
 
 // finishesJobs reports whether the commit must be durable even if leases need not be.
@@ -204,6 +207,9 @@ func (r *spanRows) write(c *call, leaseAsync bool, lockTimeout time.Duration) {
 	c.int8s(n, func(i int) int64 {
 		if r.runs[i].completes {
 			return 0
+		}
+		if pop(i).Prefetch {
+			return budgetPrefetch
 		}
 		return int64(max(pop(i).Budget, 1))
 	})
@@ -274,7 +280,7 @@ func (r *spanRows) noteBatches(run *spanRun, row [][]byte) {
 		PartitionID: run.partition, Status: ClaimTook, UID: uuid.UUID(row[spanUID]), Name: string(row[spanName]),
 		After: asInt8(row[spanAfter]), Through: asInt8(row[spanThrough]), Attempt: int(asInt4(row[spanAttempt])),
 		Expires: asTimeOrZero(row[spanUntil]), Exhausted: asBool(row[spanExhausted]), Segments: []StoredSegment{s},
-		Failures: int(asInt4(row[spanFailures])), FailedOffset: asInt8(row[spanAfter]) + 1,
+		Failures: int(asInt4(row[spanFailures])), FailedOffset: asInt8(row[spanAfter]) + 1, Returned: asBool(row[spanLeased]),
 	}
 	size := took.Through - took.After
 	for _, at := range r.slots[next : next+pops] {

@@ -27,6 +27,8 @@ func TestSQLConstantsMatchGo(t *testing.T) {
 		"act_none": actNone, "act_release": actRelease, "act_count_failure": actCountFailure,
 		"act_dead_letter": actDeadLetter, "act_drop": actDrop,
 
+		"budget_prefetch": budgetPrefetch,
+
 		"state_took": stateTook, "state_empty": stateEmpty, "state_leased": stateLeased, "state_skipped": stateSkipped,
 		"state_missing": stateMissing, "state_unseeded": stateUnseeded, "state_chosen": stateChosen,
 		"state_too_large": stateTooLarge, "state_remainder": stateRemainder,

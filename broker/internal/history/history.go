@@ -162,7 +162,7 @@ func (h *Recorder) Fetched(tenant uuid.UUID, r *wire.FetchResult, now time.Time)
 // Acked counts what was decided on a group of acknowledgements. An ack also completes the messages before the one that it
 // names, so successes are counted by how far the cursor moved.
 func (h *Recorder) Acked(g *store.AckGroup, v *store.AckVerdict) {
-	if v.Queue == "" {
+	if v.Queue == "" || g.Undelivered { // a returned job has not failed
 		return
 	}
 	a := store.Activity{AckRequests: 1, AckSuccess: v.Advanced - v.Conflated - v.Failed}

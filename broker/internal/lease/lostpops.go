@@ -17,7 +17,7 @@ import (
 //
 //	0 to 1    the time in seconds, which keeps new entries of the lease index together
 //	2 to 9    the tag
-//	10 to 13  a counter with a random start, so that a repeated pop gets other ids
+//	10 to 13  a counter with a random start, so that a repeated pop gets other ids; but see MarkPrefetched
 //	14 to 15  the wire.Share
 
 // Source is what a pop reads: a queue or, without one, the queues of a namespace and task.

@@ -52,6 +52,7 @@ type Popped struct {
 	PartitionsClaimed int       `json:"partitionsClaimed"`
 	Conflation        bool      `json:"conflation"`
 	Leases            bool      `json:"leases"`
+	Prefetch          bool      `json:"prefetch"`
 	Messages          []Message `json:"messages"`
 }
 

@@ -51,6 +51,9 @@ CREATE OR REPLACE FUNCTION queen.act_dead_letter() RETURNS integer LANGUAGE sql 
 -- Discard it: it has no retries left, and the queue keeps no dead letters.
 CREATE OR REPLACE FUNCTION queen.act_drop() RETURNS integer LANGUAGE sql IMMUTABLE AS $$ SELECT 4 $$;
 
+-- In place of a claim's budget on an unordered queue: one job that may wait in a worker's buffer.
+CREATE OR REPLACE FUNCTION queen.budget_prefetch() RETURNS integer LANGUAGE sql IMMUTABLE AS $$ SELECT -1 $$;
+
 -- The state of a candidate partition in the result of a claim.
 
 -- The row is a segment of the claimed messages.
