@@ -20,6 +20,8 @@ const (
 	Failed    Status = "failed"    // deliver again, and charge an attempt; beyond the queue's limit it becomes a dead letter
 	Released  Status = "retry"     // deliver again and charge nothing
 	Rejected  Status = "dlq"       // make it a dead letter now
+
+	unstarted Status = "unstarted" // Released, for a prefetched job that no handler has seen
 )
 
 // Settlement is the outcome of one message.
@@ -134,14 +136,19 @@ type ack struct {
 	LeaseID       string `json:"leaseId,omitempty"`
 	DelayMs       int64  `json:"delayMs,omitempty"`
 	HoldPartition bool   `json:"holdPartition,omitempty"`
+	Unstarted     bool   `json:"unstarted,omitempty"`
 	Group         string `json:"consumerGroup,omitempty"` // in a transaction
 }
 
 func (s *Settlement) encode() ack {
-	return ack{
+	a := ack{
 		TransactionID: s.Message.TransactionID, PartitionID: s.Message.PartitionID, Status: cmp.Or(s.Status, Completed), Error: s.Reason,
 		LeaseID: s.Message.LeaseID, DelayMs: millisUp(s.Delay), HoldPartition: s.HoldPartition && s.Delay > 0,
 	}
+	if s.Status == unstarted {
+		a.Status, a.Unstarted = Released, true
+	}
+	return a
 }
 
 // millisUp rounds d up to milliseconds, so that a short delay is not sent as none.

@@ -20,10 +20,10 @@ const (
 // coalescer combines concurrent calls into requests. A call is sent at once, unless a request younger than coalesceHold is
 // under way. The calls that arrive meanwhile share the next request.
 type coalescer[T any] struct {
-	send  func([]T) // runs in a goroutine of its own
-	limit int       // of calls in one request
+	send func([]T) // runs in a goroutine of its own
 
 	mu      sync.Mutex // guards all below
+	limit   int        // of calls in one request
 	waiting []T
 	held    bool // a young request is under way, or about to start
 }
@@ -32,7 +32,7 @@ func (c *coalescer[T]) add(calls ...T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, call := range calls {
-		if c.waiting = append(c.waiting, call); len(c.waiting) == c.limit {
+		if c.waiting = append(c.waiting, call); len(c.waiting) >= c.limit {
 			go c.send(c.waiting)
 			c.waiting = nil
 		}
@@ -41,6 +41,12 @@ func (c *coalescer[T]) add(calls ...T) {
 		c.held = true
 		go c.drain()
 	}
+}
+
+func (c *coalescer[T]) setLimit(calls int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit = calls
 }
 
 // drain sends one request after the other until no call waits. If one takes too long, another goroutine takes over.

@@ -190,7 +190,7 @@ func TestConsumeSettles(t *testing.T) {
 				if d := cmp.Diff(tt.errors, told.texts()); d != "" {
 					t.Error(d)
 				}
-				want := "GET /api/v1/pop/queue/orders?partitions=2&wait=true&timeout=30000&leaseSeconds=30" +
+				want := "GET /api/v1/pop/queue/orders?partitions=2&leases=1&wait=true&timeout=30000&leaseSeconds=30" +
 					"&consumerGroup=billing&subscriptionMode=all"
 				if s.lines()[0] != want {
 					t.Errorf("popped by %s, want %s", s.lines()[0], want)

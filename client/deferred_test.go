@@ -102,7 +102,8 @@ func TestDeliveredMessagesArePlainData(t *testing.T) {
 	t.Parallel()
 	c, _ := start(t, nil)
 	d := &delivery{consumer: &consumer{c: c}, messages: []Message{{Unordered: true}, {Unordered: true, Offset: 1}}}
-	defer d.register()()
+	d.register()
+	defer d.unregister()
 	var encoded bytes.Buffer
 	var decoded []Message
 	if err := errors.Join(gob.NewEncoder(&encoded).Encode(d.messages), gob.NewDecoder(&encoded).Decode(&decoded)); err != nil {

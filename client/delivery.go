@@ -13,7 +13,12 @@ type batch struct {
 	leasedAt time.Time // the earliest time at which the lease may have begun
 	received time.Time // the latest
 	cohort   *cohort   // nil if the consumer does not share acks
+	startBy  time.Time // zero unless it is a prefetched job
 }
+
+func (b *batch) prefetched() bool { return !b.startBy.IsZero() }
+
+func (b *batch) overdue() bool { return time.Now().After(b.startBy) }
 
 // delivery is one lease on its way through a consumer: open, run and close. Other files have its parts:
 //
@@ -34,6 +39,8 @@ type delivery struct {
 	decided []bool // per message
 	unsent  []Settlement
 	sentAt  time.Time
+
+	workerLeft bool // its worker has gone on to a prefetched job, so the last ack brings no batch for it
 
 	renewing     sync.WaitGroup // keepLease and its requests
 	stopRenewals func()

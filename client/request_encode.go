@@ -113,6 +113,9 @@ func (a *ack) appendJSON(dst []byte) []byte {
 	if a.HoldPartition {
 		dst = append(dst, `,"holdPartition":true`...)
 	}
+	if a.Unstarted {
+		dst = append(dst, `,"unstarted":true`...)
+	}
 	dst = appendOptional(dst, `,"consumerGroup":`, a.Group)
 	return append(dst, '}')
 }

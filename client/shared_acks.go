@@ -21,18 +21,22 @@ const (
 	minSharingWorkers = 5
 	// skipsAfterEmptyPop is how many lone completions do not ask for a lease after one has asked in vain. Each pop is charged.
 	skipsAfterEmptyPop = 15
+	// maxLeasesPerPop is the server's limit.
+	maxLeasesPerPop = 128
 )
 
-// maxCoalescedAcks is how many workers fill an ack. With half of them in each, the process handles one half while the server
-// commits for the other. A response brings at most 128 leases.
-func maxCoalescedAcks(workers int) int { return min(max((workers+1)/2, 16), 128) }
+// maxCoalescedAcks is how many of a consumer's leases fill an ack. With half of them in each, the process handles one half while
+// the server commits for the other.
+func maxCoalescedAcks(leases int) int { return min(max((leases+1)/2, 16), maxLeasesPerPop) }
 
 // completion is one worker's part of an ack.
 type completion struct {
-	list    []Settlement
-	quick   bool          // it has finished before its cohort ended
-	overdue chan struct{} // closed when it is time to repeat the ack
-	done    chan struct{} // closed when the fields below are set
+	list       []Settlement
+	began      time.Time
+	workerLeft bool          // see delivery
+	quick      bool          // it has finished before its cohort ended
+	overdue    chan struct{} // closed when it is time to repeat the ack
+	done       chan struct{} // closed when the fields below are set
 
 	results []AckResult // nil if the whole request failed
 	err     error
@@ -45,10 +49,14 @@ func (c *completion) decided() bool {
 
 // complete sends the completions that end a lease, and asks for the worker's next batch. After a failure it goes alone.
 func (d *delivery) complete(list []Settlement) (results []AckResult, next *batch, err error) {
-	own := &completion{list: list, overdue: make(chan struct{}), done: make(chan struct{})}
-	if d.cohort != nil && len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active() {
+	own := &completion{list: list, began: time.Now(), workerLeft: d.workerLeft, overdue: make(chan struct{}), done: make(chan struct{})}
+	mayShare := len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active()
+	switch {
+	case mayShare && d.cohort != nil:
 		d.cohort.finish(own)
-	} else {
+	case mayShare && d.workerLeft: // its wait costs no worker's time, however few there are
+		d.acks.add(own)
+	default:
 		go d.sendCompletions([]*completion{own})
 	}
 	select {
@@ -119,13 +127,27 @@ func (d *delivery) repeatOverdue(own *completion) (results []AckResult, next *ba
 	return results, nil, err
 }
 
-// sendCompletions sends one ack, which is repeated only after a 429. Each worker gets its results and at most one new lease.
+// sendCompletions sends one ack, which is repeated only after a 429. Each completion gets its results, and each free
+// worker at most one new lease.
 func (w *consumer) sendCompletions(all []*completion) {
 	list := make([]Settlement, 0, len(all))
+	var free []*completion
 	for _, c := range all {
 		list = append(list, c.list...)
+		if !c.workerLeft {
+			free = append(free, c)
+		}
 	}
-	once, pop := w.c.underLease(leaseTerm{length: w.o.Lease}), w.nextPopAfter(len(list), len(all))
+	var pop *nextPop
+	lone := len(all) == 1 && len(list) <= maxSharedAcks
+	if w.polling.Err() == nil && (!lone || w.popsToSkip.Add(-1) < 0) {
+		pop = w.nextPopFor(len(free))
+	}
+	if pop != nil && pop.prefetch != nil {
+		w.background.Add(1) // its jobs may have to be returned
+		defer w.background.Done()
+	}
+	once := w.c.underLease(leaseTerm{length: w.o.Lease})
 	once.retry.Attempts = 1
 	if pop != nil {
 		pop.onOverdue = sync.OnceFunc(func() {
@@ -139,20 +161,13 @@ func (w *consumer) sendCompletions(all []*completion) {
 		w.acksRefused.start(aloneAfterRefusal)
 	}
 	var leases []*batch
-	if pop != nil && pop.got != nil {
-		if leases = w.splitLeases(*pop.got); len(leases) == 0 {
-			w.popsToSkip.Store(skipsAfterEmptyPop)
-		} else {
-			w.popsToSkip.Store(0)
-		}
+	if pop != nil {
+		leases = w.receiveNext(pop, free, time.Since(all[0].began))
 	}
-	for i, c := range all {
+	for _, c := range all {
 		if c.err = err; results != nil {
 			c.results, results = results[:len(c.list)], results[len(c.list):]
 			c.err = ackError(c.results, outcomeUnknown(err))
-		}
-		if i < len(leases) {
-			c.next = leases[i]
 		}
 		close(c.done)
 	}
@@ -161,24 +176,48 @@ func (w *consumer) sendCompletions(all []*completion) {
 	}
 }
 
+// receiveNext gives the first leases of a pop to the free workers and the others to the buffer, and returns them all.
+func (w *consumer) receiveNext(pop *nextPop, free []*completion, took time.Duration) (leases []*batch) {
+	if pop.got != nil {
+		if leases = w.splitLeases(*pop.got); len(leases) == 0 {
+			w.popsToSkip.Store(skipsAfterEmptyPop)
+		} else {
+			w.popsToSkip.Store(0)
+		}
+	}
+	served := min(len(free), len(leases))
+	for i := range served {
+		free[i].next = leases[i]
+	}
+	w.estimate.noteResponse(pop.got != nil && pop.got.Prefetch, took)
+	w.buffer.receive(pop.prefetch, leases[served:])
+	prefetch, _ := w.estimate.wanted()
+	w.acks.setLimit(maxCoalescedAcks(w.o.Workers + prefetch))
+	return leases
+}
+
 // nextPop is a pop that is added to an ack. See docs/design/delivery.md.
 type nextPop struct {
 	query     string
-	onOverdue func()       // see call
-	lostPops  *lostPops    // see call
-	got       *popResponse // nil if the server has refused the pop
+	prefetch  *prefetchRequest // nil if it asks only for free workers
+	onOverdue func()           // see call
+	lostPops  *lostPops        // see call
+	got       *popResponse     // nil if the server has refused the pop
 }
 
-// nextPopAfter returns the pop for an ack that frees some workers, or nil if there is no reason to ask.
-func (w *consumer) nextPopAfter(messages, workers int) *nextPop {
-	if w.polling.Err() != nil || workers == 1 && messages <= maxSharedAcks && w.popsToSkip.Add(-1) >= 0 {
+// nextPopFor returns the pop for an ack that frees some workers, or nil if neither they nor the buffer need a job.
+func (w *consumer) nextPopFor(workers int) *nextPop {
+	n := wire.NextPop{Query: w.query(workers)}
+	prefetch := w.buffer.ask(maxLeasesPerPop - workers)
+	if prefetch != nil {
+		n.Query.Prefetch = prefetch.jobs
+	} else if workers == 0 {
 		return nil
 	}
-	n := wire.NextPop{Query: w.query(workers)}
 	if n.Query.Timeout = 0; w.queue != "" {
 		n.Params = wire.Params{w.queue, w.o.Partition}
 	}
-	return &nextPop{query: "?" + string(n.AppendQuery(nil)), lostPops: w.lostPops}
+	return &nextPop{query: "?" + string(n.AppendQuery(nil)), prefetch: prefetch, lostPops: w.lostPops}
 }
 
 // decodeAcksAndNext returns the results of an ack of count messages, and gives next its batch. next may be nil.
