@@ -48,7 +48,8 @@ export async function sendAcks(
   });
   const body = reply.body as AckBody;
   if (Array.isArray(body)) return { ...reply, body };
-  return { ...reply, body: body.result, popped: { messages: body.messages, leases: body.leases, text: reply.text } };
+  const { result, messages, leases, prefetch } = body;
+  return { ...reply, body: result, popped: { messages, leases, prefetch, text: reply.text } };
 }
 
 /** Only an ack that the server could not decide has an `outcome`. */

@@ -15,12 +15,12 @@ export class Coalescer<Call> {
 
   /** `send` gives each call its result, and must not reject. */
   constructor(
-    private readonly maxCalls: number,
+    public maxCalls: number,
     private readonly send: (calls: Call[]) => Promise<void>,
   ) {}
 
   add(call: Call): void {
-    if (this.#waiting.push(call) === this.maxCalls) void this.send(this.#waiting.splice(0));
+    if (this.#waiting.push(call) >= this.maxCalls) void this.send(this.#waiting.splice(0));
     else this.#schedule();
   }
 

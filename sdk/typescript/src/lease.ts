@@ -50,6 +50,8 @@ export class Lease {
   deferredAt: number | undefined;
   /** The offset of the job whose cancel has ended the lease, once the server has said so. */
   cancelledOffset: number | undefined;
+  /** For a prefetched job: when it must have started, by `now()`. */
+  startBy: number | undefined;
   /** By the index of the message, in order. */
   readonly #deferred = new Map<number, Nack>();
   #requestFailed = false;
@@ -129,6 +131,11 @@ export class Lease {
   /** Repeats the ack of `completeWith` while its first attempt is still in flight. */
   repeatCompletion(signal: AbortSignal): Promise<void> {
     return this.#send(this.completed, undefined, { signal }, this.#retry({ unsure: true }));
+  }
+
+  /** Returns the ack that gives a prefetched job back. */
+  unstartedAck(): wire.AckRequest {
+    return { ...this.#wireAck(0, { status: 'retry' }), unstarted: true };
   }
 
   /** Acknowledges the messages from `first` to `last`. */

@@ -31,6 +31,7 @@ export interface PushResult {
 export interface PopAnswer {
   messages: Message[];
   leases?: boolean;
+  prefetch?: boolean;
 }
 
 export interface Message {
@@ -62,6 +63,7 @@ export interface AckRequest {
   error?: string;
   delayMs?: number;
   holdPartition?: boolean;
+  unstarted?: boolean;
 }
 
 export interface AckBatchRequest {

@@ -119,8 +119,10 @@ async function* neverRuns(): AsyncGenerator<null> {
   yield await Promise.resolve(null);
 }
 
-async function handle(qg: Queengate, { id, stubborn }: Command, message: Message): Promise<unknown> {
+async function handle(qg: Queengate, { id, stubborn, quick }: Command, message: Message): Promise<unknown> {
   const delivery = ++deliveries;
+  if (quick && message.transactionId.startsWith(quick))
+    return write({ id, event: 'message', delivery, message: messageFields(message) });
   const text = () => (message.jobCancelled ? 'job' : '');
   const reply = await new Promise<Reply>((resolve, reject) => {
     waitingHandlers.set(delivery, resolve);
@@ -135,6 +137,7 @@ async function handle(qg: Queengate, { id, stubborn }: Command, message: Message
   if (reply.action === 'reject') throw new Reject(reply.text);
   if (reply.action === 'later') throw new Later(reply.delayMs);
   if (reply.action === 'hold') throw new Later(reply.delayMs, { holdPartition: true });
+  if (reply.action === 'block') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, reply.delayMs);
   if (reply.action === 'generator') return neverRuns();
   if (reply.action === 'pushEach') {
     const failed = (await pushEach(qg.queue(reply.queue), reply)).find((result) => 'error' in result);

@@ -29,7 +29,7 @@ export interface Step {
 
 export interface Reply {
   delivery: number;
-  action: 'return' | 'generator' | 'throw' | 'crash' | 'reject' | 'later' | 'hold' | 'commit' | 'pushEach';
+  action: 'return' | 'generator' | 'throw' | 'crash' | 'reject' | 'later' | 'hold' | 'block' | 'commit' | 'pushEach';
   queue: string;
   items: Item[];
   concurrency?: number;
@@ -71,6 +71,7 @@ export interface Command extends Omit<Step, 'queue'> {
   stopTimeoutMs?: number;
   includeStack?: boolean;
   stubborn?: boolean;
+  quick?: string;
   ordered?: boolean;
   options: Partial<QueueSettings>;
   prefix: string;

@@ -21,7 +21,7 @@ interface IdleWorker {
   reject(error: unknown): void;
 }
 
-/** Lets free workers share polls. A poll asks for one lease per worker, so no job waits behind another. */
+/** Lets free workers share polls. A poll asks for one lease per worker; only acks prefetch. */
 export class Polls {
   /** False if the server ignores `leases` for this kind of pop. Every delivery updates it. */
   severalLeases = true;

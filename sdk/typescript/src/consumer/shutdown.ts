@@ -18,6 +18,7 @@ export class Shutdown {
   readonly #stop = new AbortController();
   readonly #abandon = new AbortController();
   readonly #timers: CancelTimer[] = [];
+  readonly #background = new Set<Promise<unknown>>();
 
   constructor(stopTimeoutMs: number | undefined) {
     const timeoutMs = integer('stopTimeoutMs', stopTimeoutMs ?? STOP_TIMEOUT_MS, 0, MAX_DELAY_MS);
@@ -33,6 +34,16 @@ export class Shutdown {
 
   hasBegun(): boolean {
     return this.stopping.aborted;
+  }
+
+  /** Makes `idle` wait for a request that no worker waits for. It must not reject. */
+  waitFor(request: Promise<unknown>): void {
+    this.#background.add(request);
+    void request.then(() => this.#background.delete(request));
+  }
+
+  async idle(): Promise<void> {
+    while (this.#background.size > 0) await Promise.all(this.#background);
   }
 
   /** Skips the stages that have not been reached, and aborts the acks that no worker has waited for. */

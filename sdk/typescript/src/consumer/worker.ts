@@ -7,6 +7,7 @@ import type { Context } from './context.js';
 import { pauseAfterBlock, urgent } from './event-loop.js';
 import type { HandlerRunner } from './handler.js';
 import type { Polls } from './polls.js';
+import type { PrefetchBuffer } from './prefetch.js';
 import { Renewal } from './renewal.js';
 import type { NextLease, SharedAcks } from './shared-acks.js';
 
@@ -15,10 +16,11 @@ interface Parts<T> {
   payload: PayloadOptions<T>;
   polls: Polls;
   acks: SharedAcks;
+  buffer: PrefetchBuffer;
   backlog: BacklogWatch;
 }
 
-/** Handles one lease at a time, and gets the next with its ack or from a poll. */
+/** Handles one lease at a time, and gets the next from the buffer, with its ack or from a poll. */
 export class Worker<T> {
   constructor(
     private readonly context: Context,
@@ -30,35 +32,55 @@ export class Worker<T> {
     try {
       while (!this.context.shutdown.hasBegun()) {
         let lease = await this.parts.polls.take();
-        while (lease) lease = await this.#process(lease);
+        while (lease) lease = (await this.#process(lease)) ?? (await this.parts.buffer.reserve());
       }
     } finally {
       this.runner.close();
     }
   }
 
-  /** Handles and settles a lease. Returns the next one, if the ack has brought it. */
+  /** Handles and settles a lease. Returns the next one, if the buffer or the ack has it. */
   async #process(lease: Lease): Promise<Lease | undefined> {
+    const { buffer, backlog, acks } = this.parts;
+    if (lease.startBy !== undefined) {
+      for (let pause; (pause = pauseAfterBlock());) await pause;
+      if (now() > lease.startBy || this.context.shutdown.hasBegun()) return void buffer.clear(lease);
+    }
     const renewal = new Renewal(this.context, lease);
-    const endBatch = this.parts.backlog.begin(lease);
+    const endBatch = backlog.begin(lease);
+    const endJob = buffer.estimate.observe(lease);
     let next: NextLease;
+    let prefetched: Promise<Lease | undefined> | undefined;
     try {
-      const nack = await this.#handleMessages(lease, renewal);
+      const nack = await this.#handleMessages(lease, renewal).finally(endJob);
+      if (nack?.holdPartition) buffer.clear();
       if (renewal.lost) {
         if (renewal.expired) await this.#settleExpired(lease);
         return undefined;
       }
       renewal.acknowledging = true;
       endBatch(nack?.delayMs ?? (nack?.status === 'failed' ? lease.messages[0]?.retryBackoffMs : 0));
-      if (nack || this.#mustSettleAlone(lease, renewal)) await this.#settleAlone(lease, nack);
-      else await this.parts.acks.complete(lease, (received) => void (next = received));
+      const alone = nack !== undefined || this.#mustSettleAlone(lease, renewal);
+      prefetched = alone ? undefined : buffer.reserve();
+      if (alone) await this.#settleAlone(lease, nack);
+      else if (prefetched) this.context.shutdown.waitFor(this.#completeWithoutWorker(lease, renewal));
+      else await acks.complete(lease, (received) => void (next = received));
     } catch (error) {
       renewal.ackFailed(error);
     } finally {
-      renewal.stop();
+      if (!prefetched) renewal.stop();
       endBatch();
     }
-    return next;
+    return prefetched ?? next;
+  }
+
+  async #completeWithoutWorker(lease: Lease, renewal: Renewal): Promise<void> {
+    try {
+      await this.parts.acks.complete(lease, undefined);
+    } catch (error) {
+      renewal.ackFailed(error);
+    }
+    renewal.stop();
   }
 
   /** Calls the handler for each message in order. Returns the nack that ends the batch early, if any. */
