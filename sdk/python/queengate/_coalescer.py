@@ -31,7 +31,7 @@ class Coalescer(Generic[Call, Result]):
                  on_abandoned: "Callable[[Call, asyncio.Task[None]], None]" = lambda call, task: None) -> None:
         self._on_abandoned = on_abandoned
         self._send = send
-        self._max_calls = max_calls
+        self.max_calls = max_calls
         self._loop = asyncio.get_running_loop()
         self._next: _Request[Call, Result] = _Request()
         self._hold_until = 0.0
@@ -42,7 +42,7 @@ class Coalescer(Generic[Call, Result]):
         future: asyncio.Future[Result] = self._loop.create_future()
         request = self._next
         request.calls[future] = call
-        if len(request.calls) == self._max_calls:
+        if len(request.calls) >= self.max_calls:
             self._flush()
         elif not self._timer:
             # Even without a hold this waits for the next turn of the loop, so calls of the same turn stay together.

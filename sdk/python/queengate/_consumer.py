@@ -6,7 +6,10 @@ from ._backlog import BacklogWatch
 from ._clock import now, wait_all
 from ._lease import Lease
 from ._polls import Polls
+from ._prefetch import PrefetchBuffer
+from ._prefetch_estimate import PrefetchEstimate
 from ._renewal import Renewals
+from ._returns import Returns
 from ._shared_acks import SharedAcks
 from ._subscription import Subscription
 from ._worker import Worker
@@ -22,6 +25,9 @@ class Consumer:
         self.stop = sub.stop
         self._sub = sub
         self._polls = Polls(sub, self._start_worker)
+        self._returns = Returns(sub)
+        estimate = PrefetchEstimate(sub.concurrency if sub.prefetch else 0)
+        self._buffer = PrefetchBuffer(estimate, self._start_prefetched, self._returns.add)
         self._renewals = Renewals(sub)
         self._backlog = BacklogWatch(sub.transport, sub.queue, sub.group, sub.concurrency, sub.batch)
         self._workers: dict[asyncio.Task[None], Worker] = {}
@@ -30,7 +36,7 @@ class Consumer:
     async def run(self) -> None:
         sub = self._sub
         consumers = sub.transport.connections().consumers
-        self._acks = SharedAcks(sub)  # it needs the running loop
+        self._acks = SharedAcks(sub, self._buffer)  # it needs the running loop
         consumers.add(self.shut_down)
         try:
             deadline = await self._poll_until_stopped()
@@ -64,6 +70,7 @@ class Consumer:
             if not sub.is_stopping():
                 await asyncio.wait(signals, return_when=asyncio.FIRST_COMPLETED)
             sub.stopping.set()
+            self._buffer.clear()
             deadline = now() + sub.stop_timeout
             await wait_all(sub.polls, min(_ABORT_AFTER, sub.stop_timeout))
         finally:
@@ -76,11 +83,13 @@ class Consumer:
     async def _interrupt_workers(self) -> None:
         sub = self._sub
         sub.out_of_time = True
+        self._buffer.clear()
         for worker in self._workers.values():
             worker.runner.wake()
         deadline = now() + _FINAL_ACK_SECONDS
         try:
             await wait_all([*self._workers, *sub.polls], _FINAL_ACK_SECONDS)
+            await wait_all(self._returns.requests, deadline - now())
             await sub.lost_pops.close(deadline - now())
         finally:
             sub.lost_pops.cancel()
@@ -91,11 +100,18 @@ class Consumer:
                 task.cancel()
 
     def _start_worker(self, lease: Lease) -> None:
-        worker = Worker(self._sub, self._acks, self._renewals, self._backlog)
+        worker = Worker(self._sub, self._acks, self._buffer, self._renewals, self._backlog)
         task = self._sub.spawn(worker.run(lease))
         self._workers[task] = worker
         task.add_done_callback(self._end_worker)
 
+    def _start_prefetched(self, job: Lease | None) -> None:
+        if job:
+            self._start_worker(job)
+        else:
+            self._polls.free_workers(1)
+
     def _end_worker(self, task: "asyncio.Task[None]") -> None:
-        del self._workers[task]
-        self._polls.free_workers(1)
+        worker = self._workers.pop(task)
+        if not worker.replaced and not self._buffer.reserve():
+            self._polls.free_workers(1)

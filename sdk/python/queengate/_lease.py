@@ -31,6 +31,7 @@ class Lease:
         self.warn_of_retry = warn_of_retry
         self.expiry = now() + length
         self.valid_until = self.expiry - age  # the earliest that it may expire; no handler starts later
+        self.start_by = math.inf  # finite for a prefetched job, until its handler starts
         self.held = True
         self.cancelled_offset: int | None = None  # of the job whose cancel has ended it
         self.acked = 0  # leading messages that the server knows to be done
@@ -74,6 +75,12 @@ class Lease:
 
     def renewed(self, sent_at: float) -> None:
         self.expiry = self.valid_until = max(self.valid_until, sent_at + self.length)
+
+    def note_prefetched(self, start_by: float) -> None:
+        self.start_by = start_by
+
+    def note_started(self) -> None:
+        self.start_by = math.inf
 
     def note_cancel(self, offset: int | None) -> None:
         """Takes the `cancelledOffset` of a refusal."""
@@ -162,6 +169,7 @@ class Ack(NamedTuple):
     error: str | None = None
     delay: float | None = None
     hold_partition: bool = False
+    unstarted: bool = False
 
     def members(self) -> dict[str, object]:
         """Returns the ack as a JSON object."""
@@ -174,6 +182,8 @@ class Ack(NamedTuple):
             members["delayMs"] = math.ceil(min(self.delay, _MAX_DELAY) * 1000)
         if self.hold_partition:
             members["holdPartition"] = True
+        if self.unstarted:
+            members["unstarted"] = True
         return members
 
 

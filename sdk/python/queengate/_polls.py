@@ -30,7 +30,7 @@ def _lease_age(messages: list[dict[str, Any]], length: int) -> float:
 
 
 class Polls:
-    """Asks for one lease per free worker, so that no batch waits for a handler.
+    """Asks for one lease per free worker; only acks prefetch.
 
     An idle consumer holds one poll. While messages keep arriving, extra polls cover the round trips of that one. They wait
     only briefly, because each takes one of the plan's parked polls, and an aborted one costs a release.

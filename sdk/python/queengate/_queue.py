@@ -364,7 +364,7 @@ class AsyncQueue(Generic[T]):
     def _consumer(self, handle: Callable[[Run], Awaitable[None]], group: str | None, start: Start | None,
                   partition: str | None, concurrency: int, batch: int, lease: Duration, backoff: Backoff | None,
                   timeout: Duration | None, stop_timeout: Duration, stop: asyncio.Event | threading.Event,
-                  include_stack: bool = False, threaded: bool = False) -> Consumer:
+                  include_stack: bool = False, threaded: bool = False, prefetch: bool = True) -> Consumer:
         def delay(delivery: Delivery, failures: int) -> float | None:
             if backoff is None:
                 return default_backoff(delivery, failures)
@@ -376,7 +376,7 @@ class AsyncQueue(Generic[T]):
         return Consumer(Subscription(
             self._transport, self.name, handle, group, start, partition, concurrency, batch,
             math.ceil(seconds(lease, "lease")), delay, None if timeout is None else seconds(timeout, "timeout"),
-            seconds(stop_timeout, "stop_timeout"), stop, threaded, include_stack))
+            seconds(stop_timeout, "stop_timeout"), stop, threaded, include_stack, prefetch))
 
 
 class AsyncQueengate:

@@ -39,8 +39,10 @@ class Run:
 
     def start(self) -> bool:
         """Starts the first message's timeout. Returns False if its handler must not start any more."""
-        if self._stopping() or not self.delivery.lease.live:
+        lease = self.delivery.lease
+        if self._stopping() or not lease.live or now() > lease.start_by:
             return False
+        lease.note_started()
         if self.span is NO_SPAN:  # a run starts twice if it gets no thread
             self.span = self._tracer.process(self.delivery.fields)
         self.started = now()

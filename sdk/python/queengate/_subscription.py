@@ -37,6 +37,7 @@ class Subscription:
     stop: asyncio.Event | threading.Event  # the owner of a threading.Event must also call Consumer.shut_down
     threaded: bool  # `handler` returns the future of a thread, which only Run.cancel can ask to stop
     include_stack: bool = False
+    prefetch: bool = True
 
     def __post_init__(self) -> None:
         check_pop(self.group, self.start, self.batch)

@@ -1,6 +1,7 @@
 """One lease, from its arrival to its last ack."""
 
 import asyncio
+import math
 from contextlib import closing, suppress
 
 from ._backlog import BacklogWatch
@@ -10,6 +11,7 @@ from ._errors import QueengateError
 from ._event_loop import BlockWatch, before_handlers
 from ._handler import HandlerRunner
 from ._lease import Ack, Delivery, Lease
+from ._prefetch import PrefetchBuffer
 from ._renewal import Renewals
 from ._retry import Retry
 from ._shared_acks import Overdue, SharedAcks
@@ -26,8 +28,11 @@ def _describe(error: QueengateError) -> str:
 class Worker:
     """Handles one lease after another, for as long as its completions bring the next."""
 
-    def __init__(self, sub: Subscription, acks: SharedAcks, renewals: Renewals, backlog: BacklogWatch) -> None:
+    def __init__(self, sub: Subscription, acks: SharedAcks, buffer: PrefetchBuffer, renewals: Renewals,
+                 backlog: BacklogWatch) -> None:
         self.runner = HandlerRunner(sub)
+        self.replaced = False  # another worker runs a prefetched job in its place, while it waits for its last ack
+        self._buffer = buffer
         self._sub = sub
         self._acks = acks
         self._renewals = renewals
@@ -76,7 +81,14 @@ class Worker:
             if now() >= lease.valid_until and not sub.is_stopping():
                 await sleep(_PAUSED_CHECK_SECONDS)  # until a renewal shows that no other worker has the messages
                 continue
+            began = self._buffer.estimate.begin(lease)
             ack = await self.runner.handle(Delivery(lease, first), self._blocks.monitor)
+            self._buffer.estimate.end(lease, began)
+            if lease.start_by < math.inf:  # a prefetched job has not started
+                self._buffer.clear(lease)
+                return ack
+            if ack.hold_partition:
+                self._buffer.clear()
             if ack.status == "completed":
                 lease.finish(ack.delivery.position)
                 # A crash would repeat the jobs that were completed behind a deferred ack.
@@ -103,7 +115,8 @@ class Worker:
         if lease.deferred or not lease.held or self._blocks.longest >= lease.length / 10:
             await self._send(lease)
             return None
-        result = await self._acks.complete(lease)
+        self.replaced = self._buffer.reserve()
+        result = await self._acks.complete(lease, free=not self.replaced)
         if not isinstance(result, tuple):
             return await self._repeat_overdue(lease, result)
         following, error = result

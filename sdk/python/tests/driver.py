@@ -13,6 +13,7 @@ import logging
 import os
 import sys
 import threading
+import time
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -122,6 +123,8 @@ def raise_reply(reply):
     match reply["action"]:
         case "throw" | "crash":
             raise RuntimeError(reply.get("text", ""))
+        case "block":
+            time.sleep(reply["delayMs"] / 1000)
         case "reject":
             raise queengate.Reject(reply.get("text", ""))
         case "later" | "hold":
@@ -384,6 +387,8 @@ class Command(logging.Handler):
         delivery = next(deliveries)
         reply = replies[delivery] = concurrent.futures.Future()
         self.event("message", delivery=delivery, message=message_fields(message))
+        if (quick := self.fields.get("quick")) and message.transaction_id.startswith(quick):
+            replies.pop(delivery).set_result({"action": "return"})
         return delivery, reply
 
 

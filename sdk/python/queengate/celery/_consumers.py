@@ -47,7 +47,7 @@ class Consumers:
         self._active[name] = consumer = queue._consumer(
             queue._adapt(functools.partial(self._handle, queue)), group=None, start=None, partition=None,
             concurrency=self.prefetch.count, batch=1, lease=self._lease, backoff=None, timeout=None,
-            stop_timeout=_STOP_TIMEOUT, stop=asyncio.Event())
+            stop_timeout=_STOP_TIMEOUT, stop=asyncio.Event(), prefetch=False)  # Celery has its own setting
         task = self._client.spawn(self._run(consumer))
         self._running.add(task)
         task.add_done_callback(self._running.remove)

@@ -1,0 +1,70 @@
+"""The times of prefetching, which sdk/conformance cannot check."""
+
+import unittest
+from unittest import mock
+
+from queengate._lease import Delivery, Lease
+from queengate._prefetch import PrefetchBuffer
+from queengate._prefetch_estimate import PrefetchEstimate
+from queengate._run import Run
+
+
+def job(attempt=1, failures=0):
+    return Lease([{"deliveryAttempt": attempt, "failures": failures}], 30, None)
+
+
+class PrefetchTest(unittest.TestCase):
+    def setUp(self):
+        self.time = 0.0
+        for module in ("_prefetch", "_prefetch_estimate", "_run", "_lease"):
+            self.enterContext(mock.patch(f"queengate.{module}.now", lambda: self.time))
+        self.alarm = self.enterContext(mock.patch("queengate._prefetch.Alarm"))
+
+    def busy_estimate(self, seconds):
+        """Returns the estimate of four workers whose jobs take so long."""
+        estimate = PrefetchEstimate(4)
+        for _ in range(500):
+            estimate.note_response(True, 0.02)
+            running = [estimate.begin(job()) for _ in range(4)]
+            self.time += seconds
+            for began in running:
+                estimate.end(job(), began)
+        return estimate
+
+    def test_the_estimate_is_bounded_by_time(self):
+        self.assertEqual([self.busy_estimate(seconds).wanted() for seconds in (0.001, 0.02, 0.11)], [12, 8, 0])
+
+    def test_what_stops_prefetching(self):
+        estimate = self.busy_estimate(0.001)
+        estimate.begin(job(attempt=3, failures=2))
+        self.assertEqual(estimate.wanted(), 12)
+        began = estimate.begin(job(attempt=2))
+        self.assertEqual(estimate.wanted(), 0)
+        estimate.end(job(attempt=2), began)
+        self.assertEqual(estimate.wanted(), 12)
+        estimate.note_response(False, 0.02)
+        self.assertEqual(estimate.wanted(), 0)
+
+    def test_a_job_is_returned_after_250_ms_and_cannot_start(self):
+        served, returned = [], []
+        buffer = PrefetchBuffer(self.busy_estimate(0.001), served.append, returned.extend)
+        check = self.alarm.call_args.args[0]
+        waiting = job()
+        buffer.receive(buffer.ask(1), [waiting])
+        self.time += 0.24
+        check()
+        self.assertEqual(returned, [])
+        self.time += 0.02
+        self.assertFalse(Run(Delivery(waiting, 0), lambda: False, mock.Mock()).start())
+        check()
+        self.assertEqual((served, returned, buffer.ask(1)), ([], [waiting], None))
+
+    def test_a_silent_request_holds_no_worker(self):
+        served, returned = [], []
+        buffer = PrefetchBuffer(self.busy_estimate(0.001), served.append, returned.extend)
+        request, late = buffer.ask(1), job()
+        self.assertEqual([buffer.reserve(), buffer.reserve()], [True, False])
+        self.time += 0.28
+        self.alarm.call_args.args[0]()
+        buffer.receive(request, [late])
+        self.assertEqual((served, returned), ([None], [late]))
