@@ -30,7 +30,8 @@ func TestSDKsOnReleasedServer(t *testing.T) {
 	drivers := slices.DeleteFunc(slices.Clone(sdkdriver.Drivers), func(d sdkdriver.Driver) bool { return d.Partial })
 	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0},
 		scenario{"delays and ids", delaysAndIDsWork, 0}, scenario{"settings", queueSettings, 0},
-		scenario{"retention", periodTakesEffectAlone, 0}, scenario{"lost pop", pollResponseLost(loseResponse), 0}))
+		scenario{"retention", periodTakesEffectAlone, 0}, scenario{"lost pop", pollResponseLost(loseResponse), 0},
+		scenario{"no prefetch", noPrefetchWithoutAnOffer(fields{"unordered": true}), 0}))
 }
 
 // delaysAndIDsWork checks that the server applies rate limits, delayed pushes and the options for ids, and warns of no field.

@@ -141,6 +141,17 @@ var scenarios = []scenario{
 	{"sharing: one lease per response", leasesIgnored, slow},
 	{"sharing: killed broker and move", killedBrokerAndMove, slow},
 
+	{"prefetch: slow jobs after quick ones", slowJobsAfterQuickOnes, everyRuntime},
+	{"prefetch: stop", stopWithFullBuffer, 0},
+	{"prefetch: pause and cancel", pauseAndCancelWithFullBuffer, 0},
+	{"prefetch: hold", holdWithFullBuffer, 0},
+	{"prefetch: blocked event loop", blockedLoopWithFullBuffer, slow},
+	{"prefetch: cut off", cutOffWithFullBuffer, slow},
+	{"prefetch: only the poison job dies", poisonAmongPrefetchedJobs, slow},
+	{"prefetch: a backlog on free", backlogOnFree, 0},
+	{"prefetch: an almost empty queue", noPrefetchFromAnAlmostEmptyQueue, 0},
+	{"prefetch: no offer", noPrefetchWithoutAnOffer(fields{"unordered": true, "maxLeases": 100}), 0},
+
 	{"connections: renewals and acks pass pushes", leaseRequestsPassPushes, everyRuntime},
 	{"connections: acks are bounded", acksAreBounded, 0},
 	{"connections: waiting calls time out", waitingCallsTimeOut, 0},

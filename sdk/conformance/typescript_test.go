@@ -45,7 +45,8 @@ func TestTypeScript(t *testing.T) {
 
 	t.Run("own tests", func(t *testing.T) {
 		source.run(t, "node", "--test", "dist/test/sdk.test.js", "dist/test/sharing.test.js", "dist/test/wire.test.js",
-			"dist/test/transport.test.js", "dist/test/imports.test.js", "dist/test/codec.test.js", "dist/test/token.test.js")
+			"dist/test/transport.test.js", "dist/test/imports.test.js", "dist/test/codec.test.js", "dist/test/token.test.js",
+			"dist/test/prefetch.test.js")
 	})
 
 	for _, library := range []string{"sinon", "node"} {

@@ -35,6 +35,9 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 	replies := make(chan command, 1)
 	s.replies.Store(delivery, replies)
 	s.emit(object{"event": "message", "delivery": delivery, "message": s.message(*m)})
+	if s.Quick != "" && strings.HasPrefix(m.TransactionID, s.Quick) {
+		return nil
+	}
 	var reply command
 	select {
 	case reply = <-replies:
@@ -52,6 +55,8 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 		return client.AsRejected(tracedError{errors.New(reply.Text), debug.Stack()})
 	case "crash":
 		panic(reply.Text)
+	case "block":
+		time.Sleep(reply.DelayMs.duration())
 	case "later":
 		return client.Snooze(reply.DelayMs.duration())
 	case "hold":

@@ -42,6 +42,7 @@ type command struct {
 		Tracing        *bool
 	}
 	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text        string
+	Quick                                                                      string
 	Raw, Ack, Numbers, Stubborn, Ordered, IncludeStack                         bool
 	Batch, Concurrency, Partitions, PayloadBytes, Buffer, Delivery, Count, Use int
 

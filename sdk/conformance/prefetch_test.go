@@ -1,0 +1,295 @@
+//go:build system
+
+package conformance
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/queengate/queengate/internal/testkit/sdkdriver"
+)
+
+// Scenarios of a consumer that prefetches. Its handler returns by itself from the quick jobs, whose ids start with m. The SDKs'
+// own tests check the times, with fake clocks.
+
+const (
+	prefetchWorkers = 4
+	quickPerRound   = 60
+	slowPerRound    = 16
+)
+
+// distant delays requests, so that quick jobs are worth prefetching.
+func distant(_ *exchange, forward func()) {
+	time.Sleep(40 * time.Millisecond)
+	forward()
+}
+
+// consumeQuick starts a distant consumer. Its leases do not expire, unless args say so.
+func (s *session) consumeQuick(args fields) *consumer {
+	s.Helper()
+	s.inject("/ack", always, distant)
+	all := fields{"concurrency": prefetchWorkers, "leaseMs": hour, "quick": "m"}
+	maps.Copy(all, args)
+	return s.consume(all)
+}
+
+// takeSlow is take without the quick jobs.
+func (c *consumer) takeSlow(n int) (running []delivery) {
+	c.s.Helper()
+	for len(running) < n {
+		if d := c.next(); !strings.HasPrefix(d.TransactionID, "m") {
+			running = append(running, d)
+		}
+	}
+	return running
+}
+
+// fullBuffer is a consumer whose workers all run slow jobs, and that has leased more of them.
+type fullBuffer struct {
+	*consumer
+	running  []delivery
+	buffered []string
+}
+
+// fillBuffer pushes quick jobs and then slow ones. On a busy machine the consumer may rightly prefetch none of those, and then
+// it takes another round.
+func (s *session) fillBuffer(args fields) (b fullBuffer) {
+	s.Helper()
+	do[any](s, "configure", fields{"options": fields{"unordered": true, "maxDeliveries": 3}})
+	b.consumer = s.consumeQuick(args)
+	for round := range 20 {
+		quick, slow := fmt.Sprint("m", round, "-"), fmt.Sprint("slow", round, "-")
+		s.seed("Default", append(prefixed(quick, quickPerRound), prefixed(slow, slowPerRound)...)...)
+		b.running = b.takeSlow(prefetchWorkers)
+		s.await("the acks to end", func() bool {
+			return !slices.ContainsFunc(s.requests("/ack"), func(x exchange) bool { return x.ended.IsZero() })
+		})
+		b.buffered = slices.DeleteFunc(s.leasedByAcks(slow), func(id string) bool {
+			return slices.ContainsFunc(b.running, func(d delivery) bool { return d.TransactionID == id })
+		})
+		if len(b.buffered) > 0 {
+			return b
+		}
+		completeAll(b.running)
+		for range slowPerRound - prefetchWorkers {
+			completeAll(b.takeSlow(1))
+		}
+	}
+	s.Fatal("the consumer does not prefetch")
+	return b
+}
+
+func prefixed(prefix string, n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, fmt.Sprint(prefix, i))
+	}
+	return ids
+}
+
+// leasedByAcks returns the ids with a prefix that the responses to acks have brought.
+func (s *session) leasedByAcks(prefix string) (ids []string) {
+	for _, x := range s.requests("/ack") {
+		if !strings.HasPrefix(x.response, "{") {
+			continue
+		}
+		for _, m := range decode[struct{ Messages []sdkdriver.Message }](s, x.response).Messages {
+			if strings.HasPrefix(m.TransactionID, prefix) {
+				ids = append(ids, m.TransactionID)
+			}
+		}
+	}
+	return ids
+}
+
+// returned lists the jobs for which the server has got an ack with unstarted.
+func (s *session) returned() (ids []string) {
+	type ack struct {
+		TransactionID string
+		Unstarted     bool
+	}
+	for _, x := range s.requests("/ack") {
+		for _, a := range decode[struct{ Acknowledgments []ack }](s, x.body).Acknowledgments {
+			if a.Unstarted && x.status == 200 {
+				ids = append(ids, a.TransactionID)
+			}
+		}
+	}
+	return ids
+}
+
+func (b fullBuffer) awaitReturns() {
+	b.s.Helper()
+	b.s.await("the return of the buffered jobs", func() bool {
+		returned := b.s.returned()
+		return !slices.ContainsFunc(b.buffered, func(id string) bool { return !slices.Contains(returned, id) })
+	})
+}
+
+// finishElsewhere has another consumer run the n slow jobs that are left, each at its first attempt.
+func (s *session) finishElsewhere(n int) {
+	s.Helper()
+	other := s.consume(fields{"concurrency": slowPerRound, "quick": "m"})
+	for _, d := range other.takeSlow(n) {
+		equal(s, "the attempt of "+d.TransactionID, d.DeliveryAttempt, 1)
+		d.complete()
+	}
+}
+
+func (s *session) wantNoPrefetch() {
+	s.Helper()
+	for _, x := range s.requests("") {
+		if strings.Contains(x.uri, "prefetch") {
+			s.Fatalf("the consumer has sent %s", x.uri)
+		}
+	}
+}
+
+func slowJobsAfterQuickOnes(s *session) {
+	b := s.fillBuffer(nil)
+	s.finishElsewhere(slowPerRound - prefetchWorkers)
+	completeAll(b.running)
+	s.awaitDepth(0)
+	b.stop()
+	b.wantNoLog()
+}
+
+func stopWithFullBuffer(s *session) {
+	b := s.fillBuffer(nil)
+	b.send(fields{"op": "stop"})
+	b.awaitReturns() // while the handlers still run
+	completeAll(b.running)
+	b.stop()
+	b.wantNoLog()
+	s.finishElsewhere(slowPerRound - prefetchWorkers)
+	s.awaitDepth(0)
+}
+
+func pauseAndCancelWithFullBuffer(s *session) {
+	b := s.fillBuffer(nil)
+	do[any](s, "pause", fields{"group": "g"})
+	do[any](s, "cancelJob", fields{"group": "g", "key": b.buffered[0]})
+	b.awaitReturns()
+	started := len(b.Events("message"))
+	completeAll(b.running)
+	s.awaitIdle()
+	b.stop()
+	equal(s, "handlers after the pause", len(b.Events("message")), started)
+	b.wantNoLog()
+	do[any](s, "resume", fields{"group": "g"})
+	s.finishElsewhere(slowPerRound - prefetchWorkers - 1)
+	s.awaitDepth(0)
+}
+
+func holdWithFullBuffer(s *session) {
+	b := s.fillBuffer(nil)
+	started := len(b.Events("message"))
+	b.running[0].reply("hold", fields{"delayMs": hour})
+	b.awaitReturns()
+	s.awaitIdle()
+	equal(s, "handlers after the hold", len(b.Events("message")), started)
+}
+
+func blockedLoopWithFullBuffer(s *session) {
+	s.sdk = startDriver(s.T, s.sdk.Driver, s.server)
+	b := s.fillBuffer(nil)
+	b.running[0].reply("block", fields{"delayMs": 1000})
+	b.awaitReturns() // a job that has started is not returned
+	completeAll(b.running[1:])
+	for range slowPerRound - prefetchWorkers {
+		d := b.takeSlow(1)[0]
+		equal(s, "the attempt of "+d.TransactionID, d.DeliveryAttempt, 1)
+		d.complete()
+	}
+	s.awaitDepth(0)
+	b.wantNoLog()
+}
+
+func cutOffWithFullBuffer(s *session) {
+	b := s.fillBuffer(fields{"leaseMs": 3000})
+	reconnected := make(chan struct{})
+	for _, path := range []string{"/ack", "/lease"} {
+		s.inject(path, always, holdUntil(reconnected))
+	}
+	b.running[0].awaitEvent("cancelled")
+	close(reconnected)
+	completeAll(b.running)
+	s.await("every job to run", func() bool {
+		for d, ok := b.poll(); ok; d, ok = b.poll() {
+			d.complete()
+		}
+		return s.depth() == 0
+	})
+	equal(s, "dead letters", len(s.deadLetters()), 0)
+}
+
+// poisonAmongPrefetchedJobs kills the worker's process whenever it runs the poison job.
+func poisonAmongPrefetchedJobs(s *session) {
+	do[any](s, "configure", fields{"options": fields{"unordered": true, "maxDeliveries": 3}})
+	s.seed("Default", slices.Insert(numbered(120), 90, "poison")...)
+	for finished := false; !finished; {
+		s.sdk = startDriver(s.T, s.sdk.Driver, s.server)
+		c := s.consumeQuick(fields{"leaseMs": 2000})
+		s.await("the poison job or an empty queue", func() bool {
+			finished = s.depth() == 0
+			isPoison := func(e sdkdriver.Event) bool { return e.Message.TransactionID == "poison" }
+			return finished || slices.ContainsFunc(c.Events("message"), isPoison)
+		})
+		s.sdk.process.Kill()
+	}
+	s.wantDeadLetter("poison", "maxDeliveries")
+}
+
+// backlogOnFree drains the same backlog twice on the rates of the plan free, the first time from a queue that rules out prefetching.
+func backlogOnFree(s *session) {
+	const jobs = 100
+	var refused, charged [2]int
+	for i, maxDeliveries := range []int{2, 3} {
+		s.limit(fields{"max_req_per_sec": 60, "req_burst": 120, "max_msgs_per_sec": 20, "msgs_burst": jobs})
+		do[any](s, "configure", fields{"options": fields{"unordered": true, "maxDeliveries": maxDeliveries}})
+		s.seed("Default", numbered(jobs)...)
+		earlier := len(s.requests(""))
+		c := s.consumeQuick(fields{"concurrency": 8})
+		c.take(jobs)
+		s.awaitDepth(0)
+		c.stop()
+		c.wantEachOnce(jobs)
+		for _, x := range s.requests("")[earlier:] {
+			charged[i] += 1 + strings.Count(x.uri, "next=true")
+			if x.status == 429 {
+				refused[i]++
+			}
+		}
+	}
+	// How completions share requests depends on timing.
+	if refused[1] > refused[0] || charged[1] > 2*charged[0] {
+		s.Fatalf("without and with prefetching: %d refusals and %d charged requests", refused, charged)
+	}
+}
+
+func noPrefetchFromAnAlmostEmptyQueue(s *session) {
+	do[any](s, "configure", fields{"options": fields{"unordered": true}})
+	c := s.consumeQuick(nil)
+	for _, id := range numbered(20) {
+		s.seed("Default", id)
+		c.expect(id, 1)
+	}
+	s.awaitDepth(0)
+	s.wantNoPrefetch()
+}
+
+// noPrefetchWithoutAnOffer returns a scenario for a queue or a server that makes none.
+func noPrefetchWithoutAnOffer(options fields) func(*session) {
+	return func(s *session) {
+		do[any](s, "configure", fields{"options": options})
+		s.seed("Default", numbered(quickPerRound)...)
+		c := s.consumeQuick(nil)
+		s.awaitDepth(0)
+		c.stop()
+		c.wantEachOnce(quickPerRound)
+		c.wantNoLog()
+		s.wantNoPrefetch()
+	}
+}
