@@ -29,9 +29,12 @@ const (
 type appLanguage struct {
 	name, peer string
 	command    []string
-	rate       int                // jobs a second, roughly; it sizes backlogs
-	floors     map[string]float64 // of the ratio to the peer, by load
+	rate       int    // jobs a second, roughly; it sizes backlogs
+	floors     byLoad // of the ratio to the peer
+	idle       byLoad // targets for the share of the time in which no handler runs
 }
+
+type byLoad = map[string]float64
 
 // appLoad is what an application does in one case.
 type appLoad struct {
@@ -81,16 +84,22 @@ func (w *world) apps() group {
 		return err
 	}}
 	nodeApp := filepath.Join(w.sdkSource, appsFolder, "app.js")
+	pythonApp := []string{"scripts/python.sh", appsFolder + "/app.py"}
 	languages := []appLanguage{
-		{"go", "river", []string{goApp}, 16_000, map[string]float64{"push": 5, "noop": 1.5}},
-		{"node", "bullmq", []string{"node", nodeApp}, 16_000, map[string]float64{"push": 1, "noop": 1.5}},
-		{"python", "dramatiq", []string{"scripts/python.sh", appsFolder + "/app.py"}, 6000, map[string]float64{"push": 1.5, "noop": 1}},
+		{"go", "river", []string{goApp}, 24_000, byLoad{"push": 5, "noop": 2, "far-10ms": 2.5}, byLoad{"10ms": 0.15}},
+		{"node", "bullmq", []string{"node", nodeApp}, 24_000, byLoad{"push": 1, "noop": 2, "far-10ms": 2.5}, byLoad{"10ms": 0.15}},
+		{"python", "dramatiq", pythonApp, 8000, byLoad{"push": 1.5, "noop": 1}, byLoad{"far-10ms": 0.5}},
 	}
 	for _, load := range appLoads {
 		for _, lang := range languages {
 			ours := load.name + "-" + lang.name
 			g.cases = append(g.cases, kase{ours, load.what, appCase{w, lang, load, "queengate"}.run})
 			g.bounds = append(g.bounds, bound{ours + ": charged requests per job", ours, func(s sample) float64 { return s.requests }, 0, load.maxRequests})
+			if target := lang.idle[load.name]; target > 0 {
+				most := float64(load.concurrency * 1000 / load.handlerMs)
+				idle := func(s sample) float64 { return 1 - s.rate/most }
+				g.bounds = append(g.bounds, bound{ours + ": unused share of what the handlers allow", ours, idle, 0, target})
+			}
 			addTokenCase(&g, ours, appCase{w, lang, load, "queengate"})
 			addPeer := func(peer string, floor float64) {
 				g.cases = append(g.cases, kase{ours + "-" + peer, "the same on " + peer, appCase{w, lang, load, peer}.run})
@@ -112,7 +121,7 @@ func (w *world) apps() group {
 }
 
 func (w *world) addCeleryCases(g *group) {
-	celery := appLanguage{"celery", "redis", []string{"scripts/python.sh", appsFolder + "/celery_app.py"}, 1000, map[string]float64{"far-group": 3}}
+	celery := appLanguage{"celery", "redis", []string{"scripts/python.sh", appsFolder + "/celery_app.py"}, 1000, byLoad{"far-group": 3}, nil}
 	for _, load := range celeryLoads {
 		ours := "celery-" + load.name
 		peers := ours + "-" + celery.peer
@@ -248,7 +257,7 @@ func (c appCase) fill(ctx context.Context, in appInput, d time.Duration) (jobs i
 	switch {
 	case c.load.partitions > 0:
 		rate *= 6
-	case c.load.far:
+	case c.load.far && c.ownsQueue():
 		rate = min(2500, rate)
 	case c.load.handlerMs > 0:
 		rate = min(rate, c.load.concurrency*1000/c.load.handlerMs)
