@@ -4,12 +4,12 @@
 /** A number keeps the digits of every shorter integer. */
 const MIN_DIGITS = 16;
 
-let prefix: string | undefined;
+let prefix = '';
 let marks = 0;
 
 /** Returns the string that stands for a JSON number. */
 export function mark(integer: bigint | string): string {
-  prefix ??= `bigint-${crypto.randomUUID()}:`;
+  prefix ||= `bigint-${crypto.randomUUID()}:`;
   marks++;
   return prefix + integer.toString();
 }
@@ -36,19 +36,12 @@ export function parseExact(json: string): unknown {
     if (json[start - 1] === '-') start--;
     if (start > 0 && !precedesValue(json.charCodeAt(start - 1))) continue;
     if (json[at] === '.' || json[at] === 'e' || json[at] === 'E') continue;
-    outside = skipStrings(json, outside, start);
-    const digits = json.slice(start, at);
-    if (outside > start || fitsNumber(digits)) continue;
-    marked += `${json.slice(copied, start)}"${mark(digits)}"`;
+    outside = skipStrings(json, lastStringEnd(json, outside, start), start);
+    if (outside > start) continue;
+    marked += `${json.slice(copied, start)}"${mark(json.slice(start, at))}"`;
     copied = at;
   }
   return copied === 0 ? JSON.parse(json) : unmark(JSON.parse(marked + json.slice(copied)));
-}
-
-/** A rounded number can print like the integer, but `BigInt` would turn it into another one. */
-function fitsNumber(digits: string): boolean {
-  const rounded = Number(digits);
-  return String(rounded) === digits && BigInt(rounded) === BigInt(digits);
 }
 
 function isDigit(code: number): boolean {
@@ -58,6 +51,19 @@ function isDigit(code: number): boolean {
 /** Whether it is white space, a colon, a comma or an opening bracket. */
 function precedesValue(code: number): boolean {
   return code === 0x3a || code === 0x2c || code === 0x5b || code <= 0x20;
+}
+
+/**
+ * Returns the last position up to `to` that certainly follows a string, or else `from`. A quote after a lowercase letter
+ * or a digit neither opens a string nor is escaped. Most keys end like that, so the text before them need not be read.
+ */
+function lastStringEnd(json: string, from: number, to: number): number {
+  for (let at = to; at > from; at--) {
+    if (json[at - 1] !== '"') continue;
+    const last = json.charCodeAt(at - 2);
+    if (isDigit(last) || (last >= 0x61 && last <= 0x7a)) return at;
+  }
+  return from;
 }
 
 /** Returns `to`, or the end of the string that contains it. `from` is outside any string. */
@@ -72,9 +78,27 @@ function skipStrings(json: string, from: number, to: number): number {
 
 /** Replaces marks in place, which is several times faster than a reviver. */
 function unmark(value: unknown): unknown {
-  if (typeof value === 'string') return prefix && value.startsWith(prefix) ? BigInt(value.slice(prefix.length)) : value;
-  if (typeof value !== 'object' || value === null) return value;
-  const members = value as Record<string, unknown>;
-  for (const key of Object.keys(members)) members[key] = unmark(members[key]);
+  if (typeof value === 'string') {
+    return value.length > prefix.length && value.startsWith(prefix) ? toInteger(value.slice(prefix.length)) : value;
+  }
+  if (Array.isArray(value)) {
+    for (let i = 0; i < value.length; i++) value[i] = unmark(value[i]);
+  } else if (typeof value === 'object' && value !== null) {
+    const members = value as Record<string, unknown>;
+    // V8 reads members fastest in this form of loop. Writing one is slow, so only a mark is written.
+    for (const key in members) {
+      if (!Object.prototype.hasOwnProperty.call(members, key)) continue;
+      const member = members[key];
+      const restored = unmark(member);
+      if (restored !== member) members[key] = restored;
+    }
+  }
   return value;
+}
+
+/** Returns a number only if it has both the value and the digits of the integer. Printing is slow, so it comes last. */
+function toInteger(digits: string): bigint | number {
+  const exact = BigInt(digits);
+  const rounded = Number(exact);
+  return Number.isFinite(rounded) && BigInt(rounded) === exact && String(rounded) === digits ? rounded : exact;
 }

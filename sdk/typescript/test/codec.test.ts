@@ -55,6 +55,7 @@ void it('decodes an integer as bigint only if a number would change its value or
     ['1152921504606847000', 1152921504606847000n], // a number would print like it, but equal 2^60
     ['1152921504606846976', 2n ** 60n],
     ['1000000000000000000000', 10n ** 21n],
+    ['1'.padEnd(400, '0'), 10n ** 399n], // a number would be infinite
     ['9007199254740993.5', 9007199254740994],
     ['0.9007199254740993', 0.9007199254740993],
     ['9007199254740993e0', 9007199254740992],
@@ -82,6 +83,46 @@ void it('decodes the values that it has encoded', () => {
     const original = value(3);
     assert.deepEqual(parseExact(encode(original)), original);
   }
+});
+
+void it('tells integers from digits in strings, whatever precedes them', () => {
+  const digits = () => Array.from({ length: pick(15, 18, 24) }, () => pick(0, 1, 5, 9)).join('');
+  const space = () => pick('', '', ' ', '\n\t');
+  const piece = () => pick('a', '7', 'Z', 'é', '"', '\\', ':', ',', '[', ' ', `9${digits()}`, `a":9${digits()}`);
+  const string = () => Array.from({ length: pick(0, 1, 2, 5) }, piece).join('');
+  // Each returns JSON text and the value that it stands for.
+  const scalar = (): [string, unknown] => {
+    const integer = `${pick('', '-')}99${digits()}1`;
+    const content = string();
+    return pick<[string, unknown]>(
+      [integer, BigInt(integer)],
+      [`${integer}.5`, Number(`${integer}.5`)],
+      [JSON.stringify(content), content],
+    );
+  };
+  const list = (depth: number): [string, unknown] => {
+    const elements = Array.from({ length: pick(0, 1, 4) }, () => value(depth - 1));
+    return [`[${elements.map(([json]) => json).join()}]`, elements.map(([, element]) => element)];
+  };
+  const object = (depth: number): [string, unknown] => {
+    const members = Array.from({ length: pick(0, 1, 4) }, () => ({ key: string(), value: value(depth - 1) }));
+    const json = members.map(({ key, value }) => `${space()}${JSON.stringify(key)}${space()}:${value[0]}`);
+    return [`{${json.join()}}`, Object.fromEntries(members.map(({ key, value }) => [key, value[1]]))];
+  };
+  const value = (depth: number): [string, unknown] => {
+    const [json, parsed] = depth > 0 ? pick(scalar, list, object)(depth) : scalar();
+    return [space() + json + space(), parsed];
+  };
+  for (let n = 0; n < 5000; n++) {
+    const [json, expected] = value(3);
+    assert.deepEqual(parseExact(json), expected, json);
+  }
+});
+
+void it('ignores members that a library has added to all objects', (t) => {
+  Reflect.set(Object.prototype, 'added', {});
+  t.after(() => Reflect.deleteProperty(Object.prototype, 'added'));
+  assert.deepEqual(parseExact('{"id":9007199254740993}'), { id: 9007199254740993n });
 });
 
 void it('writes an exponent only beyond 64 bits, so that other languages still read integers', () => {
