@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"math"
+	"math/bits"
 	"reflect"
 	"slices"
 	"strconv"
@@ -18,9 +19,24 @@ func unmarshalExact(text []byte, v any) error {
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
+	if object := asObject(v); object != nil && *object == nil && text[0] == '{' {
+		var value any // encoding/json fills this without reflection, and so faster than the map
+		err := decoder.Decode(&value)
+		*object, _ = withFloats(value).(map[string]any)
+		return err
+	}
 	err := decoder.Decode(v)
 	restoreFloats(reflect.ValueOf(v))
 	return err
+}
+
+// asObject returns v if it points to a map[string]any or to a type defined as one, and otherwise nil.
+func asObject(v any) *map[string]any {
+	pointer, want := reflect.ValueOf(v), reflect.TypeFor[*map[string]any]()
+	if !pointer.CanConvert(want) {
+		return nil
+	}
+	return pointer.Convert(want).Interface().(*map[string]any)
 }
 
 // hasLongInteger reports whether text may have an integer of 16 digits or more. A float64 keeps every shorter one.
@@ -112,14 +128,18 @@ func restoreFloats(v reflect.Value) {
 func withFloats(value any) any {
 	switch value := value.(type) {
 	case json.Number:
-		return floatIfExact(string(value))
+		return floatIfExact(value)
 	case []any:
 		for i, element := range value {
 			value[i] = withFloats(element)
 		}
 	case map[string]any:
 		for key, element := range value {
-			value[key] = withFloats(element)
+			if number, ok := element.(json.Number); ok {
+				value[key] = floatIfExact(number)
+			} else {
+				withFloats(element) // changes it in place, which saves the costly assignment
+			}
 		}
 	}
 	return value
@@ -127,18 +147,23 @@ func withFloats(value any) any {
 
 // floatIfExact returns a float64 unless that would change an integer's digits, or its value if it has up to 64 bits. Beyond
 // those, digits that a float64 prints are what a producer's float64 has become.
-func floatIfExact(number string) any {
-	rounded, err := strconv.ParseFloat(number, 64)
+func floatIfExact(number json.Number) any {
+	const floatBits = 53
+	if digits := strings.TrimPrefix(string(number), "-"); len(digits) > 15 {
+		integer, err := strconv.ParseUint(digits, 10, 64)
+		if err == nil && bits.Len64(integer)-bits.TrailingZeros64(integer) > floatBits {
+			return number // a float64 would round it
+		}
+	}
+	rounded, err := number.Float64()
 	if err != nil {
-		return json.Number(number)
+		return number
 	}
-	if math.Abs(rounded) < 1<<53 || strings.ContainsAny(number, ".eE") {
+	if math.Abs(rounded) < 1<<floatBits || strings.ContainsAny(string(number), ".eE") {
 		return rounded
 	}
-	printed, _ := json.Marshal(rounded)
-	sameValue := strconv.FormatFloat(rounded, 'f', 0, 64) == number
-	if string(printed) == number && (sameValue || math.Abs(rounded) > 1<<64) {
-		return rounded
+	if printed, _ := json.Marshal(rounded); string(printed) != string(number) {
+		return number
 	}
-	return json.Number(number)
+	return rounded
 }

@@ -17,7 +17,8 @@ func TestDecodeChangesNoInteger(t *testing.T) {
 		"1152921504606847000":    json.Number("1152921504606847000"), // a float64 would print like it, but equal 2^60
 		"1152921504606846976":    json.Number("1152921504606846976"),
 		"18446744073709551615":   json.Number("18446744073709551615"),
-		"314159000000000000000":  3.14159e20, // as Go encodes that float64
+		"18446744073709552000":   float64(1 << 64), // as Go encodes it
+		"314159000000000000000":  3.14159e20,       // as Go encodes that float64
 		"314159000000000000001":  json.Number("314159000000000000001"),
 		"1000000000000000000000": json.Number("1000000000000000000000"),
 		"0.30000000000000004":    0.30000000000000004,
@@ -30,6 +31,28 @@ func TestDecodeChangesNoInteger(t *testing.T) {
 		}
 		if forwarded, _ := marshalValue(got); string(forwarded) != string(m.Data) {
 			t.Errorf("%s is forwarded as %s", m.Data, forwarded)
+		}
+	}
+}
+
+func TestDecodeIntoMapFollowsUnmarshal(t *testing.T) {
+	t.Parallel()
+	type event map[string]any
+	const id = json.Number("9007199254740993")
+	for _, c := range []struct {
+		data         string
+		target, want event
+		fails        bool
+	}{
+		{data: `{"id":9007199254740993,"in":{"n":[1]}}`, want: event{"id": id, "in": map[string]any{"n": []any{1.0}}}},
+		{data: ` {"id":9007199254740993}`, want: event{"id": id}},
+		{data: `{"id":9007199254740993}`, target: event{"kept": true}, want: event{"id": id, "kept": true}},
+		{data: `[9007199254740993]`, fails: true},
+		{data: `{"id":9007199254740993`, fails: true},
+	} {
+		m := Message{Data: json.RawMessage(c.data)}
+		if err := m.Decode(&c.target); (err != nil) != c.fails || !reflect.DeepEqual(c.target, c.want) {
+			t.Errorf("%s: got %#v and %v, want %#v", c.data, c.target, err, c.want)
 		}
 	}
 }
@@ -69,7 +92,7 @@ func TestDecodeFindsEveryInterfaceValue(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %#v and %v, want %#v", got, err, want)
 	}
-	for _, target := range []any{nil, got, (*payload)(nil), new([]any)} {
+	for _, target := range []any{nil, got, (*payload)(nil), (*map[string]any)(nil), new([]any)} {
 		if m.Decode(target) == nil {
 			t.Errorf("decoding an object into %T succeeded", target)
 		}
