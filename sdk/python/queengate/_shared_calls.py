@@ -66,14 +66,16 @@ _Waiting = tuple[SharedCall[Any], Context | None]  # with the caller's context, 
 
 async def send_shared(transport: Transport, call: SharedCall[R]) -> R:
     """Sends a call, together with concurrent ones if it can."""
-    if is_shared() or len(call.body) > _MAX_CALL_BYTES or transport.depends_on_caller() or now() < transport.alone_until:
+    connections = transport.connections()
+    too_large = len(call.body) > _MAX_CALL_BYTES
+    if is_shared() or too_large or transport.depends_on_caller(connections) or now() < transport.alone_until:
         return await call.send_alone(transport)
     tokens = transport.tokens
     held = await tokens.hold() if tokens and tokens.can_identify_caller() else None
     if held and held.failure:
         return await _send_alone(transport, call, held)
     token = held.token if held else None
-    key = transport.connections(), call.target, token
+    key = connections, call.target, token
     group = _under_way[key] = _under_way.get(key) or _Group(transport, token)
     if call.name in group.names:
         return await _send_alone(transport, call, held)

@@ -44,7 +44,7 @@ async def write_together(transport: Transport, call: OrderedCall,
             results = await send_for_waiting(calls, lambda waiting: send([each.write for each in waiting]))
         return dict(zip(calls, results, strict=True))
 
-    if transport.depends_on_caller():
+    if transport.depends_on_caller(transport.connections()):
         call.kind = ""
     elif transport.tokens:
         call.before_wait = functools.partial(_get_token, transport.tokens, call, call.kind)

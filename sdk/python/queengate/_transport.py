@@ -223,9 +223,9 @@ class Transport:
         """Like `in_order`, for a call that may share its turn."""
         return self.connections().write_order.hold(call, math.inf if under_lease else self._timeout + self._retry_for)
 
-    def depends_on_caller(self) -> bool:
+    def depends_on_caller(self, connections: Connections) -> bool:
         """Whether each caller needs its own request. Instrumentation of aiohttp does, unless the messages carry the trace."""
-        return self.connections().traced and not self.tracer.is_active()
+        return connections.traced and not self.tracer.is_active()
 
     def on_behalf_of(self, callers: Sequence[Context | None], token: str | None) -> AbstractContextManager[None]:
         """Makes the requests of its block use the token that the key function has given each of these callers."""
