@@ -3,6 +3,8 @@
 
 /** A number keeps the digits of every shorter integer. */
 const MIN_DIGITS = 16;
+/** V8 searches faster for the repeated `\d` than for a count in braces. */
+const LONG_DIGITS = new RegExp(`${'\\d'.repeat(MIN_DIGITS)}+`, 'g');
 
 let prefix = '';
 let marks = 0;
@@ -26,26 +28,20 @@ export function parseExact(json: string): unknown {
   let marked = '';
   let copied = 0;
   let outside = 0;
-  // A long integer covers one of these positions, so most of the text is never read.
-  for (let at = MIN_DIGITS - 1; at < json.length; at += MIN_DIGITS) {
-    if (!isDigit(json.charCodeAt(at))) continue;
-    let start = at;
-    while (isDigit(json.charCodeAt(start - 1))) start--;
-    while (isDigit(json.charCodeAt(at))) at++;
-    if (at - start < MIN_DIGITS || (at - start === MIN_DIGITS && json[start] !== '9')) continue; // below 2^53
+  LONG_DIGITS.lastIndex = 0;
+  for (let match; (match = LONG_DIGITS.exec(json));) {
+    let start = match.index;
+    const end = LONG_DIGITS.lastIndex;
+    if (end - start === MIN_DIGITS && json[start] !== '9') continue; // below 2^53
     if (json[start - 1] === '-') start--;
     if (start > 0 && !precedesValue(json.charCodeAt(start - 1))) continue;
-    if (json[at] === '.' || json[at] === 'e' || json[at] === 'E') continue;
+    if (json[end] === '.' || json[end] === 'e' || json[end] === 'E') continue;
     outside = skipStrings(json, lastStringEnd(json, outside, start), start);
     if (outside > start) continue;
-    marked += `${json.slice(copied, start)}"${mark(json.slice(start, at))}"`;
-    copied = at;
+    marked += `${json.slice(copied, start)}"${mark(json.slice(start, end))}"`;
+    copied = end;
   }
   return copied === 0 ? JSON.parse(json) : unmark(JSON.parse(marked + json.slice(copied)));
-}
-
-function isDigit(code: number): boolean {
-  return code >= 0x30 && code <= 0x39;
 }
 
 /** Whether it is white space, a colon, a comma or an opening bracket. */
@@ -54,14 +50,14 @@ function precedesValue(code: number): boolean {
 }
 
 /**
- * Returns the last position up to `to` that certainly follows a string, or else `from`. A quote after a lowercase letter
- * or a digit neither opens a string nor is escaped. Most keys end like that, so the text before them need not be read.
+ * Returns the last position up to `to` that certainly follows a string, or else `from`. A quote after a lowercase
+ * letter neither opens a string nor is escaped. Most keys end like that, so the text before them need not be read.
  */
 function lastStringEnd(json: string, from: number, to: number): number {
   for (let at = to; at > from; at--) {
     if (json[at - 1] !== '"') continue;
     const last = json.charCodeAt(at - 2);
-    if (isDigit(last) || (last >= 0x61 && last <= 0x7a)) return at;
+    if (last >= 0x61 && last <= 0x7a) return at;
   }
   return from;
 }
