@@ -32,7 +32,7 @@ func (p *popCall) readPopID() {
 	if p.req.scope != nil {
 		source = lease.Source{Namespace: p.req.Namespace, Task: p.req.Task, Group: p.req.Group}
 	}
-	p.req.leaseIDs = lease.NewIDs(source.Tag(id))
+	p.req.leaseIDs = lease.NewIDs(source.Tag(ownPopID(p.x, source.Queue, id)))
 	p.noteLeases()
 }
 
@@ -79,11 +79,16 @@ func (b *Broker) releaseLostPops(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
+	if c := x.Caller.Confinement; c != nil {
+		if lost.Group, err = c.GroupIn(lost.Queue, lost.Group); err != nil {
+			return err
+		}
+	}
 	tenant := x.Caller.Tenant
 	source := lease.Source{Tenant: tenant, Queue: lost.Queue, Namespace: lost.Namespace, Task: lost.Task, Group: lost.Group}
 	search := lostPopSearch{source: source}
 	for _, id := range lost.PopIDs {
-		search.tags = append(search.tags, source.Tag(id))
+		search.tags = append(search.tags, source.Tag(ownPopID(x, lost.Queue, id)))
 	}
 	b.lostPops.Add(tenant, search.tags)
 	found := b.batchers.lostPops.Do(x.Span, tenant, search)[0]

@@ -348,7 +348,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	}
 	version := p.b.names.Version()
 	span := p.span.Child("provision", tracing.Client)
-	found, err := p.b.batchers.provisions.Do(p.caller.Tenant, pairs, p.caller.Caps)
+	found, err := p.provision(pairs)
 	endTrip(span, tracing.Cargo{Requests: 1, Items: len(pairs)}, err)
 	if err != nil {
 		return err

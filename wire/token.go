@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/hex"
@@ -38,6 +39,8 @@ type CellClaims struct {
 
 	Grants Grants
 
+	Confinement Confinement // nil unless the bearer is confined to its own partition
+
 	CompletedRetention int32 // the plan's default for new queues, in seconds; 0: none
 
 	// Lineage names the incarnation of the signer's control database, so that a broker can refuse a restored copy. Its format is
@@ -65,6 +68,10 @@ type cellJWT struct {
 	CompletedRetention int32  `json:"rtd,omitempty"`
 	Lineage            string `json:"lin,omitempty"`
 	Database           string `json:"dbi,omitempty"`
+
+	// A confined token has its level here, and AccessPublic in Access. A broker that cannot enforce the confinement thus refuses it.
+	ConfinedAccess string      `json:"clv,omitempty"`
+	Confinement    Confinement `json:"own,omitzero"`
 }
 
 // cellIssuer and the audience prefix pin a token to its use: a token of one cell is worth nothing in another.
@@ -80,7 +87,7 @@ func KeyID(pub ed25519.PublicKey) string {
 
 // SignCell signs c for the cell, valid from now until c.Expires.
 func SignCell(key ed25519.PrivateKey, cell string, c CellClaims, now time.Time) (string, error) {
-	t := jwt.NewWithClaims(jwt.SigningMethodEdDSA, cellJWT{
+	claims := cellJWT{
 		RegisteredClaims: jwt.RegisteredClaims{
 			Issuer: cellIssuer, Audience: jwt.ClaimStrings{cellAudience(cell)}, Subject: c.Subject,
 			IssuedAt: jwt.NewNumericDate(now), ExpiresAt: jwt.NewNumericDate(c.Expires),
@@ -89,7 +96,11 @@ func SignCell(key ed25519.PrivateKey, cell string, c CellClaims, now time.Time) 
 		MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Rate: c.RequestsPerSecond,
 		RetentionCeiling: c.RetentionCeiling, RefuseUnbounded: c.RefuseUnbounded, WithholdPayloads: c.WithholdPayloads,
 		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage, Database: c.Database,
-	})
+	}
+	if c.Confinement != nil {
+		claims.Access, claims.ConfinedAccess, claims.Confinement = AccessPublic.String(), claims.Access, c.Confinement
+	}
+	t := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims)
 	t.Header["kid"] = KeyID(key.Public().(ed25519.PublicKey))
 	return t.SignedString(key)
 }
@@ -119,7 +130,7 @@ func VerifyCell(keys map[string]ed25519.PublicKey, cell, token string, now time.
 	if err != nil {
 		return CellClaims{}, fmt.Errorf("verify cell token: tenant: %w", err)
 	}
-	access, err := ParseAccess(c.Access)
+	access, err := ParseAccess(cmp.Or(c.ConfinedAccess, c.Access))
 	if err != nil {
 		return CellClaims{}, fmt.Errorf("verify cell token: %w", err)
 	}
@@ -127,6 +138,6 @@ func VerifyCell(keys map[string]ed25519.PublicKey, cell, token string, now time.
 		Subject: c.Subject, Tenant: tenant, Cluster: c.Cluster, Access: access,
 		MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, RequestsPerSecond: c.Rate, Expires: c.ExpiresAt.Time,
 		RetentionCeiling: c.RetentionCeiling, RefuseUnbounded: c.RefuseUnbounded, WithholdPayloads: c.WithholdPayloads,
-		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage, Database: c.Database,
+		Grants: c.Grants, CompletedRetention: c.CompletedRetention, Lineage: c.Lineage, Database: c.Database, Confinement: c.Confinement,
 	}, nil
 }

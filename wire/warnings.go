@@ -22,6 +22,8 @@ const (
 // Parser reads the parts of one request, and collects a warning for each that is ignored or guessed. The zero value is
 // ready to use and allocates nothing for a correct request. The Scan methods of a nil *Parser discard their warnings.
 type Parser struct {
+	Confinement Confinement // of the caller; ScanPush enforces it
+
 	warnings []string
 	quoted   []quotation
 }

@@ -53,6 +53,24 @@ func (s *Store) Lookup(ctx context.Context, tenant uuid.UUID, pairs []Pair) ([]P
 	return found, nil
 }
 
+// No lock. Index: log_partitions (uid).
+var partitionNames = statement(`SELECT p.uid, q.name, p.name FROM unnest($2::uuid[]) AS w (uid)
+CROSS JOIN LATERAL (SELECT p.uid, p.name, p.queue_id FROM queen.log_partitions p WHERE p.uid = w.uid OFFSET 0) p
+CROSS JOIN LATERAL queen.queue_row(p.queue_id) q WHERE q.tenant_id = $1`)
+
+// PartitionNames returns the names of the tenant's partitions that have one of the public ids.
+func (s *Store) PartitionNames(ctx context.Context, tenant uuid.UUID, ids []uuid.UUID) (map[uuid.UUID]Pair, error) {
+	found := map[uuid.UUID]Pair{}
+	err := s.query(ctx, "name partitions", partitionNames, []any{tenant, ids}, func(rows pgx.Rows) error {
+		var id uuid.UUID
+		var pair Pair
+		err := rows.Scan(&id, &pair.Queue, &pair.Partition)
+		found[id] = pair
+		return err
+	})
+	return found, untouched(err)
+}
+
 // Provision resolves pairs in input order, creating the queues and partitions that are missing in one statement under
 // the tenant's row lock. All or nothing: over a cap it creates nothing and returns wire.QuotaExceeded with Limit
 // queues, partitions or, when the plan refuses queues without retention, retention. Counts are exact under concurrency;

@@ -25,6 +25,7 @@ type Identity struct {
 	access           wire.Access
 	Caps             store.Caps
 	WithholdPayloads bool
+	Confinement      wire.Confinement
 	HasLineage       bool // as the tokens of gateways that announce themselves do
 }
 
@@ -105,6 +106,9 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	if !claims.Access.Admits(r.Access) || claims.WithholdPayloads && r.Class == wire.ClassConsume {
 		return Identity{}, errNoPermission
 	}
+	if claims.Confinement != nil && !r.Confinable() {
+		return Identity{}, errNoPermission
+	}
 	if r.Tenant && stated != claims.Tenant {
 		return Identity{}, wire.Errorf(wire.TenantAmbiguous, "the tenant header and the token name different tenants")
 	}
@@ -120,7 +124,7 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	}
 	return Identity{
 		Tenant: claims.Tenant, Cluster: claims.Cluster, Subject: claims.Subject, access: claims.Access,
-		Caps: capsOf(&claims), WithholdPayloads: claims.WithholdPayloads, HasLineage: claims.Lineage != "",
+		Caps: capsOf(&claims), WithholdPayloads: claims.WithholdPayloads, HasLineage: claims.Lineage != "", Confinement: claims.Confinement,
 	}, nil
 }
 

@@ -53,6 +53,17 @@ type Extender struct {
 	pending sync.Map // lastMessage to *pendingRenewal
 }
 
+// Filter returns the leases that a caller may extend, among live ones. A nil Filter keeps all.
+type Filter func([]*lease.Held) ([]*lease.Held, error)
+
+// apply filters the result of a lookup.
+func (f Filter) apply(held []*lease.Held, err error) ([]*lease.Held, error) {
+	if f == nil || len(held) == 0 {
+		return held, err
+	}
+	return f(held)
+}
+
 // lastMessage identifies the last message of a lease.
 type lastMessage struct {
 	lease.Cursor
@@ -67,8 +78,8 @@ type pendingRenewal struct {
 // Extend renews the parts of a lease that were live at l.Arrived, and returns their number and the earliest new expiry. It looks on
 // the given partitions, which need l.Group, or wherever the lease is if there are none. It never shortens a lease. Zero seconds mean
 // the larger of a minute and the queue's lease time.
-func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64) (renewed int, earliest time.Time, err error) {
-	held, err := e.locate(l, partitions)
+func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64, allowed Filter) (renewed int, earliest time.Time, err error) {
+	held, err := allowed.apply(e.locate(l, partitions))
 	if err != nil {
 		return 0, time.Time{}, err
 	}
@@ -92,7 +103,9 @@ func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64) (re
 
 // ExtendUnordered extends leases of unordered queues, and returns the new expiries. It leaves out every lease that it did not
 // extend, for whatever reason. It reads only by index, so an unknown id costs no search.
-func (e *Extender) ExtendUnordered(tenant uuid.UUID, ids []string, arrived time.Time, seconds int32) map[uuid.UUID]time.Time {
+func (e *Extender) ExtendUnordered(
+	tenant uuid.UUID, ids []string, arrived time.Time, seconds int32, allowed Filter,
+) map[uuid.UUID]time.Time {
 	var lookups []lease.Lookup
 	seen := map[uuid.UUID]bool{}
 	for _, text := range ids {
@@ -100,7 +113,7 @@ func (e *Extender) ExtendUnordered(tenant uuid.UUID, ids []string, arrived time.
 			lookups, seen[id] = append(lookups, lease.Lookup{Tenant: tenant, ID: id, Arrived: arrived}), true
 		}
 	}
-	held, err := e.Find(tenant, lookups...)
+	held, err := allowed.apply(e.Find(tenant, lookups...))
 	if err != nil {
 		return nil
 	}
