@@ -37,6 +37,9 @@ type ClaimRule struct {
 	Clusters []string          // slugs; empty means all of the tenant's clusters
 	Only     *wire.Restriction // the names to which Roles and Scopes apply; nil: all
 
+	PartitionClaim []string // path to the claim that names the token's one partition; nil: all partitions
+	Group          string   // the consumer group of such a token; "": none
+
 	Name    string
 	Limits  wire.Limits
 	Account *Key // made of Name and Limits; nil without a name
@@ -127,9 +130,10 @@ func parseClaimRule(row jsonObject) (r ClaimRule, ok bool) {
 	var roles, scopes []string
 	var when []jsonObject
 	var restricted json.RawMessage
+	var confined jsonObject
 	ok = row.decode(map[string]any{
 		"claim": (*claimPath)(&r.Claim), "value": &r.Value, "prefix": &r.Prefix, "when": &when, "name": &r.Name, "limits": &r.Limits,
-		"roles": &roles, "scopes": &scopes, "clusters": &r.Clusters, "restricted": &restricted,
+		"roles": &roles, "scopes": &scopes, "clusters": &r.Clusters, "restricted": &restricted, "confined": &confined,
 	})
 	if !ok || !r.condition().valid() {
 		return r, false
@@ -146,6 +150,13 @@ func parseClaimRule(row jsonObject) (r ClaimRule, ok bool) {
 	if restricted != nil {
 		grant := parseRestrictedGrant(restricted)
 		r.Roles, r.Scopes, r.Only = grant.roles, grant.scopes, grant.only
+	}
+	if confined != nil {
+		ok = confined.decode(map[string]any{
+			"roles": &roles, "scopes": &scopes, "only": &r.Only, "partition_claim": (*claimPath)(&r.PartitionClaim), "group": &r.Group,
+		})
+		r.Roles, r.Scopes = parseRoles(roles), ParseScopes(scopes)
+		return r, ok && r.Only != nil && len(r.PartitionClaim) > 0
 	}
 	return r, true
 }

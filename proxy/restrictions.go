@@ -194,6 +194,9 @@ func (ex *exchange) authorizeRestricted(p *auth.Principal, cluster *plans.Cluste
 	if e := checkCluster(cluster, ex.route); e != nil {
 		return e
 	}
+	if c := p.Confinement(cluster, ex.route); c != nil {
+		return ex.authorizeConfined(c)
+	}
 	need := restrict.Need{Class: ex.route.Class}
 	if source := nameSources[ex.route.Op]; source.url != nil {
 		need.List, need.Name = source.list, source.url(ex)
@@ -221,13 +224,16 @@ func (n *nextPop) need() restrict.Need {
 
 // checkBodyNames checks the names in the body of a restricted principal. pairs is what the route's scanner has found.
 func (ex *exchange) checkBodyNames(pairs []quota.Pair, body []byte) *wire.Error {
+	if c := ex.parser.Confinement; c != nil {
+		return ex.checkConfinedBody(c, pairs, body)
+	}
 	if source := nameSources[ex.route.Op]; source.body != nil {
 		source.body(ex, pairs, body)
 		ex.needsKnown = true
 	}
 	acks := ex.route.Op != wire.OpReleaseLostPops
 	if acks && slices.Contains(ex.needs, ackWithoutLease) && auth.AllowNeed(&ex.principal, ex.cluster, ackWithoutLease) != nil {
-		return wire.Errorf(wire.Forbidden, "the credential is restricted: every ack must have its leaseId")
+		return wire.ErrAckWithoutLease
 	}
 	return checkNeeds(&ex.principal, ex.cluster, ex.needs...)
 }

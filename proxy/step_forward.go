@@ -155,7 +155,7 @@ func (g *Gateway) poolAndToken(ex *exchange) (*upstream.Pool, *upstream.Token, *
 		return nil, nil, wire.Wrap(wire.BrokerUnavailable, err)
 	}
 	hidePayloads := !ex.seesPayloads(snap)
-	tok, err := g.tokens.Get(ex.cluster, ex.route.Access, ex.subject, hidePayloads, ex.start)
+	tok, err := g.tokens.GetConfined(ex.cluster, ex.route.Access, ex.subject, hidePayloads, ex.parser.Confinement, ex.start)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.Internal, err)
 	}

@@ -49,6 +49,9 @@ type ClaimRule struct {
 	Clusters []string         `json:"clusters,omitzero" doc:"Slugs. Default: all clusters of the tenant."`
 	Only     *Restriction     `json:"only,omitzero" doc:"Restricts these roles and scopes to some queues and KV namespaces. Not with admin."`
 	Limits   Limits           `json:"limits,omitzero" doc:"As an API key's limits. The rule's tokens share them."`
+
+	PartitionClaim any    `json:"partition_claim,omitzero" doc:"The claim that names the one partition that a token may use. Needs only."`
+	Group          string `json:"group,omitzero" minLength:"1" doc:"The consumer group of the tokens of a rule with partition_claim."`
 }
 
 // ClaimCondition requires a token's claim to have a value or a prefix.

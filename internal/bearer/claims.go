@@ -116,7 +116,7 @@ func (c *Claims) Texts(name string) (texts []string, err error) {
 // value yields nothing. "scope" and "scp" yield each of their words as well. Values is not safe for concurrent use.
 func (c *Claims) Values(path []string) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		switch claim := c.at(path).(type) {
+		switch claim := c.At(path).(type) {
 		case string:
 			if len(path) == 1 && isScope(path[0]) && strings.Contains(claim, " ") {
 				for word := range strings.SplitSeq(claim, " ") {
@@ -136,8 +136,8 @@ func (c *Claims) Values(path []string) iter.Seq[string] {
 	}
 }
 
-// at returns the value at a path, or nil. It decodes each claim once, because hundreds of conditions may test a large one.
-func (c *Claims) at(path []string) any {
+// At returns the value at a path, or nil. It decodes each claim once, because hundreds of conditions may test a large one.
+func (c *Claims) At(path []string) any {
 	if len(path) == 0 || c.raw[path[0]] == nil {
 		return nil
 	}

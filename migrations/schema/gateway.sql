@@ -1405,7 +1405,9 @@ CREATE OR REPLACE FUNCTION queengate.valid_claim_rule(p_rule jsonb)
  SET search_path TO 'pg_catalog', 'pg_temp'
 AS $function$
     SELECT CASE WHEN p_rule -> 'extended' IS NULL THEN queengate.valid_plain_rule(p_rule)
-        ELSE p_rule - 'extended' = '{}' AND queengate.valid_extended_rule(p_rule -> 'extended')
+        WHEN p_rule - 'extended' <> '{}' THEN false
+        WHEN p_rule #> '{extended,confined}' IS NULL THEN queengate.valid_extended_rule(p_rule -> 'extended')
+        ELSE queengate.valid_confined_rule(p_rule -> 'extended')
     END
 $function$;
 
@@ -1419,6 +1421,21 @@ AS $function$
         jsonb_array_length(p_rules) <= 64 AND NOT EXISTS (
             SELECT FROM jsonb_array_elements(p_rules) AS e(rule) WHERE NOT queengate.valid_claim_rule(e.rule))
     END
+$function$;
+
+CREATE OR REPLACE FUNCTION queengate.valid_confined_rule(p_rule jsonb)
+ RETURNS boolean
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+    SELECT CASE WHEN jsonb_typeof(g) <> 'object' OR p_rule ? 'restricted' THEN false ELSE
+        queengate.valid_extended_rule(p_rule - 'confined' || jsonb_build_object('restricted', g - ARRAY['partition_claim', 'group']))
+        AND queengate.valid_claim_condition(jsonb_build_object('claim', g -> 'partition_claim', 'value', 'any'))
+        AND g - ARRAY['partition_claim', 'group', 'only'] <@ '{"scopes": ["produce", "consume"], "roles": ["producer", "consumer"]}'
+        AND coalesce(jsonb_typeof(g -> 'group') = 'string' AND octet_length(g ->> 'group') BETWEEN 1 AND 512, true)
+    END
+    FROM (SELECT p_rule -> 'confined') AS r (g)
 $function$;
 
 CREATE OR REPLACE FUNCTION queengate.valid_extended_rule(p_rule jsonb)

@@ -54,6 +54,7 @@ func (v *Verifier) parseWithKnownKeys(i *plans.Issuer, src *source, token string
 	for n := range i.Rules {
 		if rule := &i.Rules[n]; rule.Matches(c.Values) {
 			f.Rules = append(f.Rules, rule)
+			f.notePartition(rule, c)
 		}
 	}
 	s.principal.External = f

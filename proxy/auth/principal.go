@@ -36,6 +36,8 @@ type External struct {
 	Subject string             // "sub" of the token
 	Rules   []*plans.ClaimRule // that the token meets
 
+	partitions map[*plans.ClaimRule]string // of the Rules with a partition_claim for which the token has a valid name
+
 	qualified  string // see Principal.Subject
 	source     *source
 	generation uint64 // of the keys that verified it

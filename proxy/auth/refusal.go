@@ -41,9 +41,12 @@ func (t *TokenRefusal) disclosed() *wire.Error {
 
 func reasonMember(reason wire.TokenReason) string { return `"reason":"` + string(reason) + `"` }
 
-var errNoRule = (&wire.Error{
-	Code: wire.Forbidden, Detail: "no rule of the issuer gives this token the role for this", Members: reasonMember(wire.TokenNoRule),
-}).Because(&TokenRefusal{Reason: wire.TokenNoRule})
+var errNoRule = noRule("no rule of the issuer gives this token the role for this")
+
+func noRule(detail string) *wire.Error {
+	e := &wire.Error{Code: wire.Forbidden, Detail: detail, Members: reasonMember(wire.TokenNoRule)}
+	return e.Because(&TokenRefusal{Reason: wire.TokenNoRule})
+}
 
 var tokenReasons = map[bearer.Reason]wire.TokenReason{
 	bearer.BadHeader:            wire.TokenMalformed,

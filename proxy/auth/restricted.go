@@ -48,16 +48,20 @@ func (p *Principal) holdsNamed(c *plans.Cluster, need grant, n restrict.Need) er
 		return errOtherCluster
 	}
 	hasRight := false
+	var refusal error = errNoRule
 	for _, r := range p.External.Rules {
-		if r.Covers(c) && (r.Scopes.Has(need.scopes) || rolesOf(r.Roles...)&need.roles != 0) {
-			if n.MetBy(r.Only) {
-				return nil
-			}
+		switch {
+		case !r.Covers(c) || !need.givenBy(r):
+		case r.PartitionClaim != nil: // it counts only in a Confinement
+			refusal = p.External.confinedRefusal(r)
+		case n.MetBy(r.Only):
+			return nil
+		default:
 			hasRight = true
 		}
 	}
 	if hasRight {
 		return n.Refusal()
 	}
-	return errNoRule
+	return refusal
 }

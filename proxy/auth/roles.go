@@ -83,6 +83,10 @@ type grant struct {
 	roles  roleSet
 }
 
+func (g grant) givenBy(r *plans.ClaimRule) bool {
+	return r.Scopes.Has(g.scopes) || rolesOf(r.Roles...)&g.roles != 0
+}
+
 // roleSet has a bit for each plans.Role.
 type roleSet uint8
 

@@ -14,12 +14,16 @@ import (
 type storedRule struct {
 	wire.ClaimRule
 	Restricted *restrictedGrant `json:"restricted,omitzero"`
+	Confined   *restrictedGrant `json:"confined,omitzero"` // instead of Restricted, if the rule has a partition_claim
 }
 
 type restrictedGrant struct {
 	Roles  []string          `json:"roles,omitzero"`
 	Scopes []string          `json:"scopes,omitzero"`
 	Only   *wire.Restriction `json:"only"`
+
+	PartitionClaim any    `json:"partition_claim,omitzero"`
+	Group          string `json:"group,omitzero"`
 }
 
 // storedRules checks rules, and returns them in their stored form.
@@ -48,10 +52,13 @@ func storedRules(c *call, rules []wire.ClaimRule) ([]any, error) {
 func storedForm(r wire.ClaimRule) any {
 	stored := storedRule{ClaimRule: r}
 	if r.Only != nil {
-		stored.Restricted = &restrictedGrant{r.Roles, r.Scopes, r.Only}
-		stored.Roles, stored.Scopes, stored.Only = nil, nil, nil
+		stored.Restricted = &restrictedGrant{r.Roles, r.Scopes, r.Only, r.PartitionClaim, r.Group}
+		stored.Roles, stored.Scopes, stored.Only, stored.PartitionClaim, stored.Group = nil, nil, nil, nil, ""
 	}
-	if r.Prefix != "" || len(r.When) > 0 || r.Name != "" || len(r.Limits) > 0 {
+	if r.PartitionClaim != nil {
+		stored.Confined, stored.Restricted = stored.Restricted, nil
+	}
+	if r.PartitionClaim != nil || r.Prefix != "" || len(r.When) > 0 || r.Name != "" || len(r.Limits) > 0 {
 		return map[string]storedRule{"extended": stored}
 	}
 	stored.When, stored.Limits = nil, nil // they may be empty rather than absent
@@ -63,6 +70,9 @@ func checkRule(c *call, field string, r wire.ClaimRule) error {
 		if (condition.Value == "") == (condition.Prefix == "") {
 			return badField(name, "give either value or prefix")
 		}
+	}
+	if bad := keyrules.CheckPartitionClaim(field+".", r); bad != nil {
+		return invalid(bad)
 	}
 	if err := checkRestriction(c, field+".only", r.Only, slices.Concat(r.Roles, r.Scopes)); err != nil {
 		return err
@@ -89,6 +99,9 @@ const maxRuleWarnings = 5
 // warnOfRules describes the likely mistakes in rules, or returns "". clusters holds the slugs of the tenant's clusters.
 func warnOfRules(rules []wire.ClaimRule, clusters []string) string {
 	var warnings []string
+	for i := range rules { // first, so that they are not among those left out
+		warnings = append(warnings, warnOfOverlap(rules, i)...)
+	}
 	for i, r := range rules {
 		field := fmt.Sprintf("rules[%d]", i)
 		for _, slug := range r.Clusters {
@@ -99,6 +112,7 @@ func warnOfRules(rules []wire.ClaimRule, clusters []string) string {
 		for name, condition := range conditionsOf(field, r) {
 			warnings = append(warnings, warnOfCondition(name, condition)...)
 		}
+		warnings = append(warnings, warnOfCondition(field+".partition_claim", wire.ClaimCondition{Claim: r.PartitionClaim})...)
 	}
 	if more := len(warnings) - maxRuleWarnings; more > 0 {
 		warnings = append(warnings[:maxRuleWarnings], fmt.Sprintf("Further warnings: %d.", more))

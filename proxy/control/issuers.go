@@ -36,7 +36,7 @@ func issuerRoutes() []route {
 const selectIssuers = `SELECT id, name, issuer, algorithms, active, created_at, jwks,
 		CASE WHEN jwks IS NULL THEN jwks_url END AS jwks_url,
 		coalesce(to_jsonb(audiences), to_jsonb(audience)) AS audience,
-		ARRAY(SELECT rule - 'restricted' || coalesce(rule -> 'restricted', '{}')
+		ARRAY(SELECT rule - ARRAY['restricted', 'confined'] || coalesce(rule -> 'restricted', rule -> 'confined', '{}')
 			FROM jsonb_array_elements(i.rules) WITH ORDINALITY r (stored, n), coalesce(stored -> 'extended', stored) AS rule ORDER BY n) AS rules
 	FROM queengate.issuers i WHERE tenant_id = $1`
 

@@ -242,7 +242,13 @@ type consumer struct {
 
 func (s *session) consume(args fields) *consumer {
 	s.Helper()
-	c := &consumer{call: s.begin("consume", group(args))}
+	return s.consumeWith(group(args))
+}
+
+// consumeWith is consume without the group g.
+func (s *session) consumeWith(args fields) *consumer {
+	s.Helper()
+	c := &consumer{call: s.begin("consume", args)}
 	s.Cleanup(func() { _ = c.Send(fields{"op": "stop"}) }) // an error means that the driver has gone
 	return c
 }

@@ -56,6 +56,8 @@ var scenarios = []scenario{
 	{"token function shares requests", tokenSharesRequests, everyRuntime},
 	{"token refused for a while", consumerOutlastsRefusedToken, 0},
 	{"token function with a revoked API key", refusedKeyEndsConsumer, 0},
+	{"token for one partition", confinedToken("web", false), everyRuntime},
+	{"token for one partition of jobs, without a group", confinedToken("", true), 0},
 	{"token provider is down", consumerOutlastsProviderOutage, 0},
 	{"warnings of the server", serverWarnings, everyRuntime},
 

@@ -4,8 +4,6 @@ package restrict
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -46,27 +44,18 @@ func (n Need) MetBy(only *wire.Restriction) bool {
 	case Any:
 		return true
 	case Produce:
-		return matches(only.Produce, n.Name)
+		return wire.MatchesPattern(only.Produce, n.Name)
 	case Consume:
-		return matches(only.Consume, n.Name)
+		return wire.MatchesPattern(only.Consume, n.Name)
 	case Describe:
-		return matches(only.Produce, n.Name) || matches(only.Consume, n.Name)
+		return wire.MatchesPattern(only.Produce, n.Name) || wire.MatchesPattern(only.Consume, n.Name)
 	case KV:
-		return matches(only.KV, n.Name)
+		return wire.MatchesPattern(only.KV, n.Name)
 	case Lease:
 		return len(only.Consume) > 0
 	default:
 		return false
 	}
-}
-
-func matches(patterns []string, name string) bool {
-	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		if prefix, ok := strings.CutSuffix(pattern, "*"); ok {
-			return strings.HasPrefix(name, prefix)
-		}
-		return name == pattern
-	})
 }
 
 var errRoute = wire.Errorf(wire.Forbidden, "the credential is restricted to some queues and may not use this route")

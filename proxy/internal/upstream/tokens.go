@@ -37,6 +37,7 @@ type tokenKey struct {
 	access           wire.Access
 	subject          string
 	withholdPayloads bool
+	confinement      string
 }
 
 // Tokens signs and caches cell tokens. Safe for concurrent use.
@@ -73,7 +74,14 @@ func NewTokens(key ed25519.PrivateKey) *Tokens {
 // Get returns a token for the cluster's tenant and limits, the subject and the access level. A plan change creates a new
 // *plans.Cluster, which invalidates the cached token.
 func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withholdPayloads bool, now time.Time) (*Token, error) {
-	key := tokenKey{c.ID, access, subject, withholdPayloads}
+	return t.GetConfined(c, access, subject, withholdPayloads, nil, now)
+}
+
+// GetConfined is Get for a caller that may have a confinement.
+func (t *Tokens) GetConfined(
+	c *plans.Cluster, access wire.Access, subject string, withholdPayloads bool, confinement wire.Confinement, now time.Time,
+) (*Token, error) {
+	key := tokenKey{c.ID, access, subject, withholdPayloads, confinement.String()}
 	t.mu.RLock()
 	cached := t.byKey.Get(key)
 	t.mu.RUnlock()
@@ -88,6 +96,7 @@ func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withh
 		Subject: subject, Tenant: c.BrokerTenant, Cluster: c.Slug, Access: access, WithholdPayloads: withholdPayloads, Expires: now.Add(tokenLife),
 		RequestsPerSecond: c.Limits.RequestsPerSecond, // whatever its mode: it is the tenant's weight
 		Grants:            c.Grants(),
+		Confinement:       confinement,
 		Lineage:           lineage,
 		Database:          database,
 	}
