@@ -39,6 +39,8 @@ var ruleKind = &kind{"rule", field{}, slices.Concat([]field{{"name", readLabel}}
 	{"scopes", list(16, enumOf[wire.ClaimRule]("Scopes"))},
 	{"clusters", nonEmpty(list(64, parseSlug))},
 	{"only", readRestriction},
+	{"partition_claim", readClaim},
+	{"group", readName},
 	{"limits", readKeyLimits},
 }), []string{"claim"}}
 
@@ -94,6 +96,12 @@ func ruleObject(r wire.ClaimRule) object {
 	}
 	if r.Only != nil {
 		v["only"] = restrictionOf(r.Only)
+	}
+	if r.PartitionClaim != nil {
+		v["partition_claim"] = oneOrList(textsOf(r.PartitionClaim))
+	}
+	if r.Group != "" {
+		v["group"] = r.Group
 	}
 	limits := planLimits(maps.Clone(r.Limits))
 	maps.DeleteFunc(limits, func(_ string, value *float64) bool { return value == nil })
@@ -293,7 +301,8 @@ func readRule(e *entry) (rule wire.ClaimRule, _ error) {
 		return rule, e.wrap("", err)
 	}
 	rights := slices.Concat(rule.Roles, rule.Scopes)
-	switch bad := keyrules.CheckRestriction("only", rule.Only, rights); {
+	bad := cmp.Or(keyrules.CheckPartitionClaim("", rule), keyrules.CheckRestriction("only", rule.Only, rights))
+	switch {
 	case len(rule.When) > maxConditions:
 		return rule, e.errorf("when", "want at most %d conditions", maxConditions)
 	case len(rights) == 0:

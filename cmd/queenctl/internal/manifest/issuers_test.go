@@ -70,6 +70,9 @@ func TestMistakesInRulesNameTheirLine(t *testing.T) {
 		valid + "when: [{claim: c, value: false}]":      `write "false"`,
 		valid + "limits: {max_req_per_sec: 5}":          "name: is required in a rule with limits",
 		valid + "name: First":                           `"First" is already the name of rules[0]`,
+		valid + "partition_claim: sub":                  "partition_claim: needs only",
+		valid + "partition_claim: ":                     "partition_claim: has no value",
+		valid + "group: web":                            "group: needs partition_claim",
 		valid + "name: second, limits: {max_queues: 5}": `unknown field "max_queues"`,
 	} {
 		err := new(File).Add("f", issuerFile("audience: a", rule))
