@@ -21,6 +21,8 @@ test('edit every field of an issuer, and keep them in a later edit', async ({ ui
     roles: ['producer'],
     clusters: [tenant.slug],
     only: { produce: ['orders'] },
+    partition_claim: ['org', 'id'],
+    group: 'web',
     limits: { max_msgs_per_sec: 5 },
   };
   await ui.open('settings');
@@ -36,6 +38,7 @@ test('edit every field of an issuer, and keep them in a later edit', async ({ ui
   await expect(ui.dialog).toContainText('give only public keys');
   await ui.save('Save', { 'Inline keys': JSON.stringify(jwks) });
   await ui.expectToast('Issuer saved, with a warning');
+  await expect(ui.row('corp')).toContainText('Only the partition in the claim org › id; Group web');
   await expect(ui.row('corp')).toContainText(/first, "a, b".*releases: Push to orders.*no cluster "misspelled"/);
 
   await ui.click('Edit');

@@ -133,6 +133,15 @@ export interface ApiKey extends Key {
   last_used_at: string | null;
 }
 
+export interface IssuerRule {
+  name?: string;
+  value?: string;
+  prefix?: string;
+  only?: Restriction;
+  partition_claim?: string | string[];
+  group?: string;
+}
+
 export interface Issuer {
   name: string;
   issuer: string;
@@ -140,7 +149,7 @@ export interface Issuer {
   jwks_url?: string;
   jwks?: object;
   algorithms?: string[];
-  rules: { name?: string; value?: string; prefix?: string; only?: Restriction }[];
+  rules: IssuerRule[];
   active: boolean;
   warning?: string;
 }

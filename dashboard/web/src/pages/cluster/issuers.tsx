@@ -1,7 +1,7 @@
 import { ShieldCheck } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import type { Issuer } from '../../api/control';
+import type { Issuer, IssuerRule } from '../../api/control';
 import { path } from '../../api/http';
 import { fields, saveShown } from '../../api/save';
 import { readName, readNames, showNames } from '../../lib/names';
@@ -20,12 +20,18 @@ const rulesHint =
   'A token whose "claim" has the "value" or the "prefix" gets the "roles" or "scopes". ' +
   'Add conditions with "when": [{"claim": "ref", "prefix": "refs/tags/"}]. ' +
   'Restrict a rule with "clusters", or with "only": {"produce": ["orders"], "consume": ["billing.*"], "kv": ["billing"]}. ' +
+  'With "only", "partition_claim": "sub" confines each token to the partition that this claim names, and "group" sets its consumer group. ' +
   'A rule with a "name" has its own usage, and can have "limits": {"max_msgs_per_sec": 100}.';
 
+function describeRule({ name, value, prefix = '', only, partition_claim, group }: IssuerRule) {
+  const parts = describeRestriction(only);
+  if (partition_claim) parts.push(`Only the partition in the claim ${[partition_claim].flat().join(' › ')}`);
+  if (group) parts.push(`Group ${group}`);
+  return `${name ?? value ?? `${prefix}…`}: ${parts.join('; ')}`;
+}
+
 function restrictions({ rules }: Issuer) {
-  const lines = rules.flatMap(({ name, value, prefix = '', only }) =>
-    only ? [`${name ?? value ?? `${prefix}…`}: ${describeRestriction(only).join('; ')}`] : [],
-  );
+  const lines = rules.filter((rule) => rule.only).map(describeRule);
   return lines.length ? lines.map((line, i) => <small key={i}>{line}</small>) : <span class="muted">None</span>;
 }
 
