@@ -138,6 +138,9 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 		} else {
 			verdicts[i] = call.Out[0]
 		}
+		if v := &verdicts[i]; claims[i].Prefetch && v.Status == store.ClaimSkipped && v.Left != nil {
+			p.stopPrefetch(v)
+		}
 	}
 	if err != nil && failures == n {
 		return err

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/google/uuid"
@@ -113,13 +114,37 @@ func TestRetriesArePrefetchedButNoJobWhoseLeaseHasExpired(t *testing.T) {
 	}
 }
 
-func TestBehindAGatewayPrefetchingNeedsItsHeader(t *testing.T) {
+func TestAJobThatNeedsAFreeWorkerIsNextAmongManyPartitions(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.unordered()
+	for i := range 20 {
+		w.pushNumbered(fmt.Sprint("p", i, "-"), 10)
+	}
+	w.pop("q?leases=1")
+	job := w.pop("q?prefetch=1").Messages[0]
+	w.mustSucceed("/api/v1/ack", ackJSON(job, returnUnstarted))
+	for pops := 0; w.pop("q?prefetch=4").Prefetch; pops++ {
+		if pops == 5 {
+			t.Fatal("the offer has outlasted a turn of every partition")
+		}
+	}
+	if got := w.pop("q?prefetch=4"); got.Prefetch {
+		t.Errorf("another worker still gets an offer: %+v", got)
+	}
+	w.wantJob("leases=1", job.TransactionID, 1, 0)
+	if got := w.pop("q?prefetch=4"); !got.Prefetch {
+		t.Errorf("the offer does not return: %+v", got)
+	}
+}
+
+func TestBehindAGatewayTheOfferNeedsItsHeader(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w, gateway := setup(t, m.tenancy), m.headers(uuid.New(), wire.AccessAdmin)
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"unordered":true}}`, gateway...).want(t, 200)
 	w.push(`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2},{"queue":"q","payload":3}]}`, gateway...)
-	if got := w.pop("q?leases=1&prefetch=1", gateway...); len(got.Messages) != 1 || got.Prefetch {
+	if got := w.pop("q?leases=1", gateway...); len(got.Messages) != 1 || got.Prefetch {
 		t.Errorf("without the header: %+v", got)
 	}
 	if got := w.pop("q?leases=1&prefetch=1", append(gateway, wire.HeaderPrefetch, "true")...); len(got.Messages) != 2 || !got.Prefetch {

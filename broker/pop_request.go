@@ -37,7 +37,7 @@ type popRequest struct {
 	deadline  time.Time
 	leaseIDs  *lease.IDs // nil unless the request has a pop id
 
-	planAllowsPrefetch bool
+	mayOfferPrefetch bool // the plan has room, and no job is known to need a free worker
 
 	// Set by chooseSize.
 	maxLeases     int             // with those to prefetch; 0: the query has no leases, or options that rule them out

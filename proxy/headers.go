@@ -56,7 +56,7 @@ func appendRequestHeaders(
 	if ex.next != nil {
 		dst = ex.next.appendWaitHeader(dst)
 	}
-	if ex.mayPrefetch() {
+	if ex.mayOfferPrefetch() {
 		dst = append(dst, "\r\n"+wire.HeaderPrefetch+": true"...)
 	}
 	if ex.hasPopID() {

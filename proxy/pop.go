@@ -54,9 +54,9 @@ func (ex *exchange) limitLeases() {
 	}
 }
 
-// mayPrefetch reports whether the request has a pop for which the plan has room to spare. Near a rate, prefetching would
-// only spend the burst sooner.
-func (ex *exchange) mayPrefetch() bool {
+// mayOfferPrefetch reports whether the request has a pop for which the plan has room to spare. Near a rate, prefetching
+// would only spend the burst sooner.
+func (ex *exchange) mayOfferPrefetch() bool {
 	q, nearest := &ex.pop, &ex.report
 	if ex.next != nil {
 		q, nearest = &ex.next.Query, &ex.next.report

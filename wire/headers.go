@@ -21,7 +21,7 @@ const (
 	// response. A broker that echoes it has left the pop waiting, and sends the pop's response next on the same connection.
 	HeaderNextWait = "X-Queen-Next-Wait"
 
-	// HeaderPrefetch is from gateway to broker, on a request with a pop: the plan has room for prefetching.
+	// HeaderPrefetch is from gateway to broker, on a request with a pop: the plan has room, so the response may offer prefetching.
 	HeaderPrefetch = "X-Queen-Prefetch"
 
 	// HeaderRedrive says that a redrive is billed for its progress. The gateway sends the id of the API key to bill and, after
