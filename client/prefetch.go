@@ -81,7 +81,7 @@ func (p *prefetchBuffer) reserve() <-chan *batch {
 	return next
 }
 
-// clear gives back the buffered jobs, those that are on their way, and also. The estimate starts again.
+// clear gives back the buffered jobs, those that are on their way, and also. Prefetching then pauses.
 func (p *prefetchBuffer) clear(also ...*batch) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -89,7 +89,7 @@ func (p *prefetchBuffer) clear(also ...*batch) {
 }
 
 func (p *prefetchBuffer) clearLocked(also []*batch) {
-	p.estimate.restart()
+	p.estimate.pause()
 	p.giveBack(append(also, p.jobs...))
 	p.jobs, p.requests, p.coming = nil, nil, 0
 	p.serveLocked()

@@ -11,6 +11,8 @@ const (
 	// prefetchHorizon is the time in which a consumer must expect to start all the jobs that it prefetches.
 	prefetchHorizon      = 100 * time.Millisecond
 	maxPrefetchPerWorker = 3
+	// prefetchPause follows a return, so that a mix of quick and slow jobs does not cause one after another.
+	prefetchPause = time.Second
 	// prefetchRoundTrips covers slow responses, and the time between two acks. With 1, handlers are idle for a tenth of the time.
 	prefetchRoundTrips = 2
 )
@@ -20,8 +22,9 @@ type prefetchEstimate struct {
 	workers int
 
 	mu          sync.Mutex // guards all below
-	offered     bool       // by the last response to an ack
-	interrupted int        // running jobs whose earlier lease may have expired
+	pausedUntil time.Time
+	offered     bool // by the last response to an ack
+	interrupted int  // running jobs whose earlier lease may have expired
 	roundTrip   time.Duration
 	recent      float64 // quick jobs in about the last prefetchHorizon
 	updated     time.Time
@@ -60,18 +63,17 @@ func (e *prefetchEstimate) noteResponse(offered bool, took time.Duration) {
 	}
 }
 
-// restart forgets the rate.
-func (e *prefetchEstimate) restart() {
+func (e *prefetchEstimate) pause() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.recent = 0
+	e.pausedUntil = time.Now().Add(prefetchPause)
 }
 
 // wanted returns how many jobs the consumer should have beyond those of its workers, and the round trip.
 func (e *prefetchEstimate) wanted() (jobs int, roundTrip time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !e.offered || e.interrupted > 0 {
+	if !e.offered || e.interrupted > 0 || time.Now().Before(e.pausedUntil) {
 		return 0, e.roundTrip
 	}
 	expected := e.recent * min(float64(prefetchRoundTrips*e.roundTrip)/float64(prefetchHorizon), 1)

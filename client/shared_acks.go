@@ -179,7 +179,7 @@ func (w *consumer) sendCompletions(all []*completion) {
 // receiveNext gives the first leases of a pop to the free workers and the others to the buffer, and returns them all.
 func (w *consumer) receiveNext(pop *nextPop, free []*completion, took time.Duration) (leases []*batch) {
 	if pop.got != nil {
-		if leases = w.splitLeases(*pop.got); len(leases) == 0 {
+		if leases = w.splitLeases(*pop.got); len(leases) == 0 && len(free) > 0 { // a refused prefetch says nothing about the queue
 			w.popsToSkip.Store(skipsAfterEmptyPop)
 		} else {
 			w.popsToSkip.Store(0)

@@ -242,6 +242,32 @@ func poisonAmongPrefetchedJobs(s *session) {
 	s.wantDeadLetter("poison", "maxDeliveries")
 }
 
+// returnedJobsAmongPartitions returns jobs to a queue with a large backlog. They need free workers, which a busy consumer lacks.
+func returnedJobsAmongPartitions(s *session) {
+	const partitions, jobs = 40, 20
+	do[any](s, "configure", fields{"options": fields{"unordered": true}})
+	for _, partition := range numbered(partitions) {
+		s.seed(partition, prefixed(partition+"-", jobs)...)
+	}
+	type job struct{ TransactionID, PartitionID, LeaseID string }
+	var popped struct{ Messages []job }
+	pop := "/pop/queue/" + s.queue + "?consumerGroup=g&subscriptionMode=all&wait=true"
+	s.api("GET", pop, nil, nil)
+	s.api("GET", pop+"&prefetch=1", nil, &popped)
+	m := popped.Messages[0]
+	c := s.consumeQuick(fields{"concurrency": 8})
+	c.take(100)
+	ack := fields{"consumerGroup": "g", "status": "retry", "unstarted": true}
+	ack["transactionId"], ack["partitionId"], ack["leaseId"] = m.TransactionID, m.PartitionID, m.LeaseID
+	s.api("POST", "/ack", ack, nil)
+	before := len(c.Events("message"))
+	for c.next().TransactionID != m.TransactionID {
+		if c.seen > before+5*partitions {
+			s.Fatalf("%d jobs have overtaken the returned one", c.seen-before)
+		}
+	}
+}
+
 // backlogOnFree drains the same backlog twice on the rates of the plan free, the first time from a queue that rules out prefetching.
 func backlogOnFree(s *session) {
 	const jobs = 100

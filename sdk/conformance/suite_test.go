@@ -152,6 +152,7 @@ var scenarios = []scenario{
 	{"prefetch: blocked event loop", blockedLoopWithFullBuffer, slow},
 	{"prefetch: cut off", cutOffWithFullBuffer, slow},
 	{"prefetch: only the poison job dies", poisonAmongPrefetchedJobs, slow},
+	{"prefetch: a returned job among many partitions", returnedJobsAmongPartitions, 0},
 	{"prefetch: a backlog on free", backlogOnFree, 0},
 	{"prefetch: an almost empty queue", noPrefetchFromAnAlmostEmptyQueue, 0},
 	{"prefetch: no offer", noPrefetchWithoutAnOffer(fields{"unordered": true, "maxLeases": 100}), 0},

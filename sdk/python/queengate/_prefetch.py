@@ -67,8 +67,8 @@ class PrefetchBuffer:
         return True
 
     def clear(self, *also: Lease) -> None:
-        """Gives back the buffered jobs, those that are on their way, and `also`. The estimate starts again."""
-        self.estimate.restart()
+        """Gives back the buffered jobs, those that are on their way, and `also`. Prefetching then pauses."""
+        self.estimate.pause()
         self._give_back([*also, *self._jobs])
         self._jobs.clear()
         self._requests.clear()

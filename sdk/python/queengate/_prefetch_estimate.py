@@ -7,6 +7,7 @@ from ._lease import Lease
 
 _HORIZON = 0.1  # seconds in which a consumer must expect to start all the jobs that it prefetches
 _MAX_PER_WORKER = 3
+_PAUSE = 1  # second after a return, so that a mix of quick and slow jobs does not cause one after another
 _ROUND_TRIPS = 2  # covers slow responses, and the time between two acks
 
 
@@ -24,6 +25,7 @@ class PrefetchEstimate:
         self._interrupted = 0  # running jobs
         self._recent = 0.0  # quick jobs in about the last _HORIZON
         self._updated = now()
+        self._paused_until = -math.inf
 
     def begin(self, job: Lease) -> float:
         """Records the start of a job, and returns the time to pass to `end`."""
@@ -43,14 +45,14 @@ class PrefetchEstimate:
         self.round_trip += (took - self.round_trip) / 4
         self._offered = offered
         if not offered:
-            self.restart()
+            self._recent = 0
 
-    def restart(self) -> None:
-        self._recent = 0
+    def pause(self) -> None:
+        self._paused_until = now() + _PAUSE
 
     def wanted(self) -> int:
         """Returns how many jobs the consumer should have beyond those of its workers."""
-        if not self._offered or self._interrupted:
+        if not self._offered or self._interrupted or now() < self._paused_until:
             return 0
         expected = self._recent * min(_ROUND_TRIPS * self.round_trip / _HORIZON, 1)
         return min(int(expected), self._most)

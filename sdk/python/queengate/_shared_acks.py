@@ -83,7 +83,7 @@ class SharedAcks:
             nonlocal offered
             offered = bool(response.get("prefetch"))
             following.extend(sub.receive(response, now() - began))
-            self._pops_to_skip = 0 if following else _SKIPPED_POPS
+            self._pops_to_skip = _SKIPPED_POPS if free and not following else 0  # a refused prefetch proves nothing
 
         may_pop = not sub.is_stopping()
         if self._pops_to_skip and len(leases) == 1 and len(acks) <= _SMALL_ACK:

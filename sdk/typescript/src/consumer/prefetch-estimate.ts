@@ -4,6 +4,8 @@ import type { Lease } from '../lease.js';
 /** The time in which a consumer must expect to start all the jobs that it prefetches. */
 const HORIZON_MS = 100;
 const MAX_PER_WORKER = 3;
+/** Follows a return, so that a mix of quick and slow jobs does not cause one after another. */
+const PAUSE_MS = 1000;
 /** Covers slow responses, and the time between two acks. */
 const ROUND_TRIPS = 2;
 
@@ -17,6 +19,7 @@ export class PrefetchEstimate {
   /** Quick jobs in about the last `HORIZON_MS`. */
   #recent = 0;
   #updatedAt = 0;
+  #pausedUntil = 0;
 
   constructor(private readonly concurrency: number) {}
 
@@ -38,16 +41,16 @@ export class PrefetchEstimate {
   noteResponse(offered: boolean, tookMs: number): void {
     this.roundTripMs += (tookMs - this.roundTripMs) / 4;
     this.#offered = offered;
-    if (!offered) this.restart();
+    if (!offered) this.#recent = 0;
   }
 
-  restart(): void {
-    this.#recent = 0;
+  pause(): void {
+    this.#pausedUntil = now() + PAUSE_MS;
   }
 
   /** Returns how many jobs the consumer should have beyond those of its workers. */
   wanted(): number {
-    if (!this.#offered || this.#interrupted > 0) return 0;
+    if (!this.#offered || this.#interrupted > 0 || now() < this.#pausedUntil) return 0;
     const expected = this.#recent * Math.min((ROUND_TRIPS * this.roundTripMs) / HORIZON_MS, 1);
     return Math.min(Math.floor(expected), MAX_PER_WORKER * this.concurrency);
   }

@@ -58,9 +58,9 @@ export class PrefetchBuffer {
     });
   }
 
-  /** Gives back the buffered jobs, those that are on their way, and `also`. The estimate starts again. */
+  /** Gives back the buffered jobs, those that are on their way, and `also`. Prefetching then pauses. */
   clear(...also: Lease[]): void {
-    this.estimate.restart();
+    this.estimate.pause();
     this.giveBack([...also, ...this.#jobs.splice(0)]);
     this.#requests.clear();
     this.#coming = 0;

@@ -93,7 +93,8 @@ export class SharedAcks {
       reply.unsure ||= overdue;
       leases = reply.popped ? this.polls.receive(reply.popped, reply.sentAt) : [];
       offered = reply.popped?.prefetch === true;
-      if (reply.popped) this.#popsToSkip = leases.length > 0 ? 0 : ACKS_WITHOUT_POP;
+      // A refused prefetch says nothing about the queue.
+      if (reply.popped) this.#popsToSkip = leases.length === 0 && free.length > 0 ? ACKS_WITHOUT_POP : 0;
       this.#distribute(calls, reply, new Map(free.map((call, i) => [call, leases[i]])));
     } catch (error) {
       if (error instanceof QueengateError) {
