@@ -117,24 +117,24 @@ type Key struct {
 }
 
 // KeyLimits are the rates of one key, shared with the keys that replace it by rotation. They apply in addition to the plan.
-// nil is unlimited and zero is blocked; a burst is never nil when its rate is set. Their modes are the cluster's modes for
-// LimitKeyRequests and LimitKeyMessages. Immutable.
-type KeyLimits struct {
-	RequestsPerSecond *float64
-	RequestsBurst     *float64
-	MessagesPerSecond *float64 // of pushes; deliveries count only for the cluster
-	MessagesBurst     *float64
-}
+// Only the rates with a Definition.Key are set, and the cluster's mode for that name applies. Immutable.
+type KeyLimits = Limits
 
-// newKeyLimits returns a key's limits with default bursts filled in, or nil if it has none.
-func newKeyLimits(requests, requestsBurst, messages, messagesBurst *float64) *KeyLimits {
-	if requests == nil && messages == nil {
+// newKeyLimits returns a key's limits with default bursts filled in, or nil if it has none. values has one for each of keyColumns.
+func newKeyLimits(values []*float64) *KeyLimits {
+	limited := false
+	for i := 0; i < len(values); i += 2 {
+		limited = limited || values[i] != nil
+	}
+	if !limited {
 		return nil
 	}
-	return &KeyLimits{
-		RequestsPerSecond: requests, RequestsBurst: effectiveBurst(requests, requestsBurst),
-		MessagesPerSecond: messages, MessagesBurst: effectiveBurst(messages, messagesBurst),
+	l := new(KeyLimits)
+	for i, column := range keyColumns {
+		*rateFields[column](l) = values[i]
 	}
+	l.fillBursts()
+	return l
 }
 
 // Role is a user's role on a cluster.

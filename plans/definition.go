@@ -13,6 +13,7 @@ type Definition struct {
 	Name    string       `json:"name,omitzero"`    // in modes, errors, headers and metrics; "" for a setting without a mode
 	Column  string       `json:"field"`            // in SQL, overrides and the admin API; "" if each API key sets its own
 	Burst   string       `json:"burst,omitzero"`   // the column of a rate's burst
+	Key     string       `json:"key,omitzero"`     // the limit under which an API key or named rule can have this rate too
 	Unit    string       `json:"unit"`             // a rate's unit ends in _per_second
 	Label   string       `json:"label"`            // for people
 	About   string       `json:"about"`            // what is counted
@@ -100,6 +101,16 @@ func indexColumns() (columns []string, rates map[string]func(*Limits) **float64,
 	}
 	return columns, rates, amounts
 }
+
+// keyColumns lists the columns of the rates that a key can have, each followed by that of its burst.
+var keyColumns = func() (columns []string) {
+	for _, d := range definitions {
+		if d.Key != "" {
+			columns = append(columns, d.Column, d.Burst)
+		}
+	}
+	return columns
+}()
 
 // leadingLimits is the number of limit columns before the policies in sqlPlans. Saved snapshots fix this order.
 const leadingLimits = 15

@@ -109,13 +109,13 @@ func (m Mode) String() string {
 // definitions is the table of limits. Add rows at the end: saved snapshots hold the columns in this order.
 var definitions = []Definition{
 	{
-		Name: LimitRequests, Column: "max_req_per_sec", Burst: "req_burst", Unit: "requests_per_second",
+		Name: LimitRequests, Column: "max_req_per_sec", Burst: "req_burst", Key: LimitKeyRequests, Unit: "requests_per_second",
 		Label: "Request rate", About: "Requests per second",
 		Advice: "Retry after Retry-After, and send fewer requests by batching and long polling.",
 		rate:   func(l *Limits) (_, _ **float64) { return &l.RequestsPerSecond, &l.RequestsBurst },
 	},
 	{
-		Name: LimitMessages, Column: "max_msgs_per_sec", Burst: "msgs_burst", Unit: "messages_per_second",
+		Name: LimitMessages, Column: "max_msgs_per_sec", Burst: "msgs_burst", Key: LimitKeyMessages, Unit: "messages_per_second",
 		Label: "Message rate", About: "Messages per second",
 		Advice: "Retry after Retry-After, and push more slowly. Deliveries count too, unless the plan has a delivery rate.",
 		rate:   func(l *Limits) (_, _ **float64) { return &l.MessagesPerSecond, &l.MessagesBurst },

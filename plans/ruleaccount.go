@@ -22,10 +22,11 @@ func (i *Issuer) ruleAccount(name string, limits wire.Limits) *Key {
 	publicID := i.Name + "/" + name
 	hash := sha256.Sum256([]byte(i.Tenant.String() + "/" + publicID))
 	id := uuid.UUID(hash[:16])
-	return &Key{
-		ID: id, LimitedAs: id, PublicID: publicID, Name: name, OfRule: true,
-		Limits: newKeyLimits(limits["max_req_per_sec"], limits["req_burst"], limits["max_msgs_per_sec"], limits["msgs_burst"]),
+	var values []*float64
+	for _, column := range keyColumns {
+		values = append(values, limits[column])
 	}
+	return &Key{ID: id, LimitedAs: id, PublicID: publicID, Name: name, OfRule: true, Limits: newKeyLimits(values)}
 }
 
 // AccountByID returns the API key with this id, or the account of a named rule of the tenant's issuers, or nil.

@@ -314,9 +314,9 @@ func (c *catalogue) scanKey(rows pgx.Rows) error {
 	var notBefore, expiresAt *time.Time
 	var cidrs []netip.Prefix
 	k := r.key
-	var requests, requestsBurst, messages, messagesBurst *float64
+	var rates [4]*float64 // of keyColumns
 	err := rows.Scan(&k.ID, &r.cluster, &hash, &k.PublicID, &k.Name, &scopes, &notBefore, &expiresAt, &cidrs,
-		&requests, &requestsBurst, &messages, &messagesBurst, &k.LimitedAs)
+		&rates[0], &rates[1], &rates[2], &rates[3], &k.LimitedAs)
 	if err != nil {
 		return err
 	}
@@ -332,7 +332,7 @@ func (c *catalogue) scanKey(rows pgx.Rows) error {
 		k.ExpiresAt = *expiresAt
 	}
 	k.CIDRs = cidrs
-	k.Limits = newKeyLimits(requests, requestsBurst, messages, messagesBurst)
+	k.Limits = newKeyLimits(rates[:])
 	c.keys[k.ID] = r
 	return nil
 }

@@ -61,9 +61,8 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 
 	acc.updateKeyRates()
 
-	acc.configure(now)
-	for _, k := range acc.keys {
-		k.requests.SetShareKind(acc.shareKind(limitKeyRequests)) // the mode may have changed
+	for i, k := range acc.rates {
+		acc.configure(i, k, now)
 	}
 	if !acc.active[limitQueues] && !acc.active[limitPartitions] {
 		acc.names.Forget() // they would be outdated if a limit were set again
@@ -81,18 +80,30 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	}
 }
 
-// configure gives the buckets the plan's rates, or this gateway's share of them.
-func (acc *account) configure(now int64) {
+// rates yields every rate of the cluster, with a nil key, and then every rate of each key.
+func (acc *account) rates(yield func(limitID, *keyAccount) bool) {
 	for _, i := range clusterRates {
-		if acc.active[i] {
-			perSecond, burst := specs[i].plan.Rate(acc.limits)
-			acc.configureBucket(i, &acc.buckets[i], perSecond, burst, now)
+		if !yield(i, nil) {
+			return
+		}
+	}
+	for _, k := range acc.keys {
+		for _, i := range keyRates {
+			if !yield(i, k) {
+				return
+			}
 		}
 	}
 }
 
-func (acc *account) configureBucket(i limitID, b *limit.Bucket, perSecond, burst *float64, now int64) {
-	rate, whole := rateAndBurst(perSecond, burst)
+// configure gives a bucket its rate, or this gateway's share of it. Its balance is kept.
+func (acc *account) configure(i limitID, k *keyAccount, now int64) {
+	b := acc.bucket(i, k)
+	if b == nil || k == nil && !acc.active[i] {
+		return
+	}
+	perSecond, burst := acc.rate(i, k)
+	rate, whole := limit.Micro(perSecond), limit.Micro(burst)
 	if b.Configured && acc.perGateway(rate) > b.Rate {
 		acc.raisedAt = now
 		acc.waitlist.DropRetries() // their times were computed at the lower rate
@@ -116,10 +127,29 @@ func lowestLevel(i limitID, b *limit.Bucket) int64 {
 
 // bucket returns the bucket of a rate, or nil for a per-key rate that k does not have. k may be nil.
 func (acc *account) bucket(i limitID, k *keyAccount) *limit.Bucket {
-	if i.perKey() {
-		return k.bucket(i)
+	if !i.perKey() {
+		return &acc.buckets[i]
 	}
-	return &acc.buckets[i]
+	if k == nil {
+		return nil
+	}
+	if perSecond, _ := i.rateIn(k.limits); perSecond == nil {
+		return nil
+	}
+	return &k.buckets[i/2]
+}
+
+// rate returns the whole rate and burst of a rate that is set, not this gateway's 1/N share.
+func (acc *account) rate(i limitID, k *keyAccount) (perSecond, burst float64) {
+	limits := acc.limits
+	if i.perKey() {
+		limits = k.limits
+	}
+	r, b := i.rateIn(limits)
+	if b == nil {
+		return *r, 2 * *r
+	}
+	return *r, *b
 }
 
 // refund returns an admission's tokens to their buckets.
@@ -154,20 +184,12 @@ func (acc *account) split(n, now int64) {
 	}
 	was := acc.gateways
 	acc.gateways = n
-	rescale := func(b *limit.Bucket) {
-		b.Refill(now)
-		b.Level, b.Share.Level = floorDiv(b.Level*was, n), floorDiv(b.Share.Level*was, n)
-	}
-	for _, i := range clusterRates {
-		rescale(&acc.buckets[i])
-	}
-	if acc.limits != nil {
-		acc.configure(now)
-	}
-	for _, k := range acc.keys {
-		rescale(&k.requests)
-		rescale(&k.messages)
-		acc.configureKey(k, now)
+	for i, k := range acc.rates {
+		if b := acc.bucket(i, k); b != nil {
+			b.Refill(now)
+			b.Level, b.Share.Level = floorDiv(b.Level*was, n), floorDiv(b.Share.Level*was, n)
+		}
+		acc.configure(i, k, now)
 	}
 }
 
@@ -199,14 +221,6 @@ func floorDiv(a, b int64) int64 {
 	return q
 }
 
-// rateAndBurst is a rate of the plan in millionths; an absent burst is twice the rate.
-func rateAndBurst(perSecond, burst *float64) (rate, whole int64) {
-	if burst == nil {
-		return limit.Micro(*perSecond), limit.Micro(2 * *perSecond)
-	}
-	return limit.Micro(*perSecond), limit.Micro(*burst)
-}
-
 func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // countsNames reports whether the plan has a cap on queues or partitions.
@@ -221,15 +235,12 @@ func (acc *account) refill(now int64) {
 
 // idle reports whether all buckets are full, no backlog remains and no admission is open.
 func (acc *account) idle(now time.Time, t int64) bool {
-	acc.refill(t)
-	for _, k := range acc.keys {
-		if !k.idle(t) {
-			return false
-		}
-	}
-	for _, i := range clusterRates {
-		if !acc.buckets[i].Full() {
-			return false
+	for i, k := range acc.rates {
+		if b := acc.bucket(i, k); b != nil {
+			b.Refill(t)
+			if !b.Full() {
+				return false
+			}
 		}
 	}
 	return acc.open == 0 && !acc.refusals.InDebt(now)

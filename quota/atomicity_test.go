@@ -22,7 +22,7 @@ import (
 // and the time it was last touched.
 type books struct {
 	Requests, Messages, Delivery limit.Bucket
-	Keys                         map[uuid.UUID][2]limit.Bucket
+	Keys                         map[uuid.UUID][keyRateCount]limit.Bucket
 	Parked                       []int64
 	Queues                       map[uint64]limit.QueueNames
 	Names                        int
@@ -41,16 +41,19 @@ func booksOf(g *Limiter, c *plans.Cluster, now time.Time) books {
 	b := books{
 		Requests: acc.buckets[limitRequests], Messages: acc.buckets[limitMessages], Delivery: acc.buckets[limitDelivery], Names: acc.names.Names, Storage: acc.storage, Month: acc.month,
 		QueuesKnown: acc.names.QueuesKnown, PartitionsKnown: acc.names.PartitionsKnown, Open: acc.open,
-		Queues: make(map[uint64]limit.QueueNames), Keys: make(map[uuid.UUID][2]limit.Bucket),
+		Queues: make(map[uint64]limit.QueueNames), Keys: make(map[uuid.UUID][keyRateCount]limit.Bucket),
 	}
 	promisedNothing(&b.Requests, &b.Messages, &b.Delivery)
 	for id, k := range acc.keys {
-		k.requests.Refill(g.at(now))
-		k.messages.Refill(g.at(now))
-		both := [2]limit.Bucket{k.requests, k.messages}
-		promisedNothing(&both[0], &both[1])
-		if both != [2]limit.Bucket{} { // a key that was never asked for is as good as one that has no limits
-			b.Keys[id] = both
+		for i := range k.buckets {
+			k.buckets[i].Refill(g.at(now))
+		}
+		own := k.buckets
+		for i := range own {
+			promisedNothing(&own[i])
+		}
+		if own != [keyRateCount]limit.Bucket{} { // a key that was never asked for is as good as one that has no limits
+			b.Keys[id] = own
 		}
 	}
 	for _, a := range acc.parked {

@@ -32,3 +32,16 @@ func TestTheWaitlistKeyChangesWithTheRates(t *testing.T) {
 		t.Errorf("the rates are %q, but waitlistKey %q has %q: choose a new key and add it here", got, waitlistKey, want)
 	}
 }
+
+func TestEachKeyRatePrecedesTheClustersRateOfItsKind(t *testing.T) {
+	t.Parallel()
+	for _, i := range clusterRates {
+		var key string
+		if i > 0 && (i - 1).perKey() {
+			key = specs[i-1].name
+		}
+		if key != specs[i].plan.Key {
+			t.Errorf("%s follows the key rate %q, want %q", specs[i].name, key, specs[i].plan.Key)
+		}
+	}
+}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/quota/internal/decide"
-	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // This file takes a locked ledger into and out of degraded mode.
@@ -19,21 +18,13 @@ func (f *fleet) degrade(l *ledger, t int64) {
 	s.degradedAt = t
 	acc.split(f.gateways(), t)
 	l.recall("")
-	for _, i := range clusterRates {
-		s.rates[i].degrade()
-	}
-	for _, k := range acc.keys {
-		k.requestsUpdate.degrade()
-		k.messagesUpdate.degrade()
+	for i, k := range acc.rates {
+		u := s.update(i, k) // it keeps only its debts
+		*u = bucketUpdate{Update: decide.Update{Debit: u.Debit, Excess: u.Excess}, lease: u.lease}
 	}
 	acc.storage.Detach(f.limiter.epoch.Add(time.Duration(t)))
 	acc.month.Anchor = acc.month.Own + acc.month.Reserved
 	acc.otherPolls = otherPolls{}
-}
-
-// degrade drops the changes that are not debts.
-func (u *bucketUpdate) degrade() {
-	*u = bucketUpdate{Update: decide.Update{Debit: u.Debit, Excess: u.Excess}, lease: u.lease}
 }
 
 // resume makes the account mirror Redis again, and reports what it has spent in the meantime.
@@ -49,7 +40,11 @@ func (f *fleet) resume(l *ledger, t int64) {
 	s.epoch = f.sequence.Add(1)
 	s.storage.lost, s.month.lost = false, false
 
-	report := func(u *bucketUpdate, b *limit.Bucket) {
+	for i, k := range acc.rates {
+		u, b := s.update(i, k), acc.bucket(i, k)
+		if b == nil {
+			continue
+		}
 		if b.Refill(t); !brief || b.Level < 0 { // the ceiling passes on a debt
 			u.Debit = 0
 		}
@@ -58,13 +53,6 @@ func (f *fleet) resume(l *ledger, t int64) {
 		u.Excess = min(u.Excess, b.Excess)
 		// The level already reflects the debit, which the script applies after the ceiling.
 		u.Ceiling, u.HasCeiling = b.Level+u.Debit, b.Level < b.Capacity
-	}
-	for _, i := range clusterRates {
-		report(&s.rates[i], &acc.buckets[i])
-	}
-	for _, k := range acc.keys {
-		report(&k.requestsUpdate, &k.requests)
-		report(&k.messagesUpdate, &k.messages)
 		s.noteKey(k)
 	}
 	l.restate()

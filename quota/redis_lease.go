@@ -232,19 +232,16 @@ func (f *fleet) recordDemand(l *ledger, checks *redisChecks) {
 // call brings is returned too.
 func (l *ledger) recall(prefix string) {
 	s := l.sync
-	mark := func(leases ...*lease) {
-		for _, lease := range leases {
-			if (lease.held || lease.renewal != 0) && strings.HasPrefix(lease.redisKey, prefix) {
-				lease.recalled = true
-			}
+	mark := func(lease *lease) {
+		if (lease.held || lease.renewal != 0) && strings.HasPrefix(lease.redisKey, prefix) {
+			lease.recalled = true
 		}
 	}
-	mark(&s.slots.lease, &s.storage.lease, &s.month.lease)
-	for _, i := range clusterRates {
-		mark(&s.rates[i].lease)
+	for _, r := range [...]*reservation{&s.slots, &s.storage, &s.month} {
+		mark(&r.lease)
 	}
-	for _, k := range l.acc.keys {
-		mark(&k.requestsUpdate.lease, &k.messagesUpdate.lease)
+	for i, k := range l.acc.rates {
+		mark(&s.update(i, k).lease)
 		s.noteKey(k)
 	}
 }

@@ -259,10 +259,10 @@ func unpredictable(changes []demand.Change) (warnings []string) {
 			warnings = append(warnings, text)
 		}
 	}
-	for _, name := range []string{plans.LimitKeyRequests, plans.LimitKeyMessages} {
-		warn("Enforcing "+name+" is not previewed, because demand is not recorded per key. See each cluster's shadow counts.",
+	for _, d := range plans.Definitions() {
+		warn("Enforcing "+d.Key+" is not previewed, because demand is not recorded per key. See each cluster's shadow counts.",
 			func(before, after *plans.Limits) bool {
-				return before.Mode(name) != plans.Enforce && after.Mode(name) == plans.Enforce
+				return d.Key != "" && before.Mode(d.Key) != plans.Enforce && after.Mode(d.Key) == plans.Enforce
 			})
 	}
 	warn("Deliveries would count towards the monthly quota from now on. The preview uses the month as counted so far.",

@@ -29,6 +29,8 @@ export interface Limit {
   feature?: string;
   /** The field of a rate's burst. */
   burst?: string;
+  /** The limit under which an API key can have this rate too. */
+  key?: string;
   /** What a tenant can do when it refuses a request. The server's refusals say the same. */
   advice?: string;
 }
@@ -59,8 +61,9 @@ export const allLimits = definitions.flatMap((d): Limit[] => {
   const limit = { ...d, kind: d.unit.endsWith('_per_second') ? rate : (kinds[d.unit] ?? amount) };
   if (!d.burst) return [limit];
   const label = d.label.replace(/rate$/, 'burst');
-  const { feature } = d;
-  return [limit, { field: d.burst, label, about: 'Allowed at once', kind: burst, unset: 'Twice the rate', feature }];
+  const { feature, key } = d;
+  const unset = 'Twice the rate';
+  return [limit, { field: d.burst, label, about: 'Allowed at once', kind: burst, unset, feature, key }];
 });
 
 /** Leaves out the limits whose value each key sets. Plans and clusters set only their mode. */
@@ -79,7 +82,7 @@ export const limitGroups = ['Rates', 'Capacity', 'Request sizes', 'Key-value sto
 }));
 
 /** The limits that a single API key can also have. */
-export const keyLimits = planLimits.filter((l) => /^(max_)?(req|msgs)_/.test(l.field));
+export const keyLimits = planLimits.filter((l) => l.key);
 
 export const limitOf = ({ name }: Pick<Level, 'name'>): Limit =>
   allLimits.find((l) => l.name === name) ?? { field: '', label: name, about: '', kind: amount };
