@@ -18,7 +18,7 @@ var purgedTables = map[string][]string{
 	"roll_up_usage":         {"usage_pending"},
 	"begin_signup":          {"signups"},
 	"say_alone":             {"gateways_alone"},
-	"announce_gateway":      {"running_gateways"},
+	"register_gateway":      {"running_gateways"},
 	"close_billing_month":   {"billable_usage"},
 	"apply_price_changes":   {"price_changes"},
 

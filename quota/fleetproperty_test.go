@@ -110,8 +110,8 @@ func (r *fleetRun) run(d time.Duration) {
 			g.fleet().tend(r.now)
 			if whole {
 				g.fleet().beat(r.now)
-				if g.fleet().degradedGateways != nil {
-					g.fleet().exchangeDegraded(r.t.Context())
+				if g.peers.store != nil {
+					g.countPeers(r.t.Context())
 				}
 			}
 		}

@@ -26,10 +26,10 @@ type fleetWorld struct {
 	size   int
 
 	// Of the limiters to come: what they know from before, and who is told.
-	known            int
-	predecessor      string
-	remember         func(int) error
-	degradedGateways DegradedGateways // nil: they have none
+	known       int
+	predecessor string
+	remember    func(int) error
+	peers       Peers // nil: they have none
 
 	recalls recallChannel
 
@@ -50,9 +50,10 @@ func (w *fleetWorld) limiter(s NameLister, options ...Option) *Limiter {
 	w.t.Helper()
 	options = append([]Option{
 		WithNameLister(s),
+		WithPeers(w.peers),
 		WithFleet(FleetOptions{
 			Redis: w.redis, Leases: w.leases, Prefix: w.prefix, Budget: w.budget, Size: w.size, Known: w.known, Remember: w.remember,
-			DegradedGateways: w.degradedGateways, Predecessor: w.predecessor,
+			Predecessor: w.predecessor,
 		}),
 	}, options...)
 	if s == nil {

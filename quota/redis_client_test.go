@@ -173,7 +173,7 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 		for _, o := range addresses {
 			options := []Option{WithPeers(store)}
 			if o != nil {
-				options = append(options, WithFleet(FleetOptions{Redis: o, Budget: testBudget, DegradedGateways: store}))
+				options = append(options, WithFleet(FleetOptions{Redis: o, Budget: testBudget}))
 			}
 			limiters = append(limiters, runningLimiter(t, options...))
 		}

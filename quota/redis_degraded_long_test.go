@@ -16,18 +16,18 @@ import (
 	"github.com/queengate/queengate/quota/meter"
 )
 
-// lasting is the control database for gateways with a clock of their own: what is said lasts an hour.
+// lasting is the control database for gateways with a clock of their own: an announcement lasts an hour.
 type lasting struct {
 	*meter.Store
 	db *pgxpool.Pool
 }
 
-func (l lasting) MarkDegraded(ctx context.Context, gateway string) error {
-	if err := l.Store.MarkDegraded(ctx, gateway); err != nil {
-		return err
+func (l lasting) Announce(ctx context.Context, gateway, redis string) ([]meter.Peer, error) {
+	others, err := l.Store.Announce(ctx, gateway, redis)
+	if err == nil {
+		_, err = l.db.Exec(ctx, `UPDATE queengate.running_gateways SET seen_at = now() + interval '1 hour' WHERE gateway = $1`, gateway)
 	}
-	_, err := l.db.Exec(ctx, `UPDATE queengate.gateways_alone SET said_at = now() + interval '1 hour' WHERE gateway = $1`, gateway)
-	return err
+	return others, err
 }
 
 // A gateway that is cut off from Redis, and says so in the control database, keeps its share for as long as it does: what it
@@ -42,7 +42,7 @@ func TestDegradedGatewayKeepsItsShare(t *testing.T) {
 		{"and says so", func(*fleetRun, *pgxpool.Pool) {}, false, (1 + 5*0.5) / 3},
 		{"and dies", func(r *fleetRun, db *pgxpool.Pool) {
 			r.dead[2] = true
-			if _, err := db.Exec(r.t.Context(), `UPDATE queengate.gateways_alone SET said_at = now() - interval '4 s'`); err != nil {
+			if _, err := db.Exec(r.t.Context(), `UPDATE queengate.running_gateways SET seen_at = now() - interval '5 s'`); err != nil {
 				r.t.Fatal(err)
 			}
 		}, true, (1 + 5*0.5) / 3},
@@ -56,7 +56,7 @@ func TestDegradedGatewayKeepsItsShare(t *testing.T) {
 					link := redistest.NewLink(t, redistest.Options(t))
 					w := newFleetWorld(t, redistest.Options(t), leases)
 					w.budget = faultBudget
-					w.degradedGateways = lasting{meter.NewStore(db), db}
+					w.peers = lasting{meter.NewStore(db), db}
 					r := newLinkedRun(t, w, link)
 
 					r.plan(200, 400)

@@ -227,12 +227,9 @@ func (g *gateway) newProxy() error {
 	if o.dir != nil {
 		unsavedUsage = meter.NewFile(o.dir.Path("months.unsaved"))
 	}
-	if fleet != nil {
-		fleet.DegradedGateways = store
-		if o.dir != nil {
-			rememberFleet(fleet, o.dir, o.log)
-			fleet.Predecessor = readPredecessor(o.dir)
-		}
+	if fleet != nil && o.dir != nil {
+		rememberFleet(fleet, o.dir, o.log)
+		fleet.Predecessor = readPredecessor(o.dir)
 	}
 	g.proxy, err = proxy.New(proxy.Options{
 		Config: cfg, Log: o.log, Cache: g.cache, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,

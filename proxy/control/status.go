@@ -13,11 +13,11 @@ func statusRoutes() []route {
 var redisStates = map[string]string{"none": "not_configured", "ok": "connected", "unavailable": "degraded"}
 
 func getStatus(c *call) (wire.GatewayStatus, error) {
-	// A gateway without Redis renews its row in gateways_alone every second.
+	// The condition is that of queengate.register_gateway.
 	s, err := one[wire.GatewayStatus](c, "status", `SELECT (SELECT count(*) FROM queengate.tenants) AS tenants,
 		(SELECT count(*) FROM queengate.clusters) AS clusters, (SELECT count(*) FROM queengate.cells) AS cells,
-		json_build_object('degraded_gateways',
-			ARRAY(SELECT gateway FROM queengate.gateways_alone WHERE said_at > now() - interval '5 seconds' ORDER BY 1)) AS redis`)
+		json_build_object('degraded_gateways', ARRAY(SELECT gateway FROM queengate.running_gateways
+			WHERE redis = 'unavailable' AND seen_at > greatest(started_at, now() - interval '5 seconds') ORDER BY 1)) AS redis`)
 	s.Gateway, _ = os.Hostname() // empty if the system has none
 	s.Version, s.StartedAt, s.SyncedAt = c.api.opts.Version, c.api.started, c.api.opts.Cache.Synced()
 	fleet := c.api.opts.Gateway.Limiter().FleetStatus()

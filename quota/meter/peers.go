@@ -16,12 +16,14 @@ const (
 
 // Peer is another gateway that has announced itself within the last five seconds.
 type Peer struct {
+	Name     string
 	Redis    string // the same for gateways that share a Redis
 	Overlaps bool   // it was seen after the asking gateway started, so it is not that one's crashed predecessor
+	Degraded bool   // it cannot reach its Redis
 }
 
 const (
-	sqlAnnounce = `SELECT * FROM queengate.announce_gateway($1, $2)`
+	sqlAnnounce = `SELECT * FROM queengate.register_gateway($1, $2)`
 	sqlRetire   = `SELECT queengate.retire_gateway($1)`
 )
 
