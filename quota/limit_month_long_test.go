@@ -50,7 +50,7 @@ func TestIdleGatewaysUsageSurvivesRedisDataLoss(t *testing.T) {
 	}
 	older := func(o *usageTest) {
 		restart(o)
-		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.limiters[0].fleet().state)
+		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.limiters[0].fleet().identity.Load())
 	}
 	for name, test := range map[string]struct {
 		fault func(*usageTest)

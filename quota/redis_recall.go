@@ -67,6 +67,6 @@ func (f *fleet) chooseTerms(gateways []int64) {
 		terms = shortLeases
 	}
 	if f.terms.Swap(terms) == longLeases && terms == shortLeases {
-		f.restateAll()
+		f.voidAll()
 	}
 }

@@ -54,14 +54,11 @@ func (f *fleet) visit(l *ledger, t int64) (sent bool) {
 	}
 	s.scheduledAt = never
 	syncing, renewSlotsAt := s.syncing, s.renewSlotsAt
-	if terms := f.terms.Load(); s.terms != terms {
-		s.terms = terms
-		l.recall("")
-	}
-	if identity := f.identity.Load(); s.identity != identity { // Redis has lost its data
-		s.identity, s.renewSlotsAt = identity, immediately
-	}
 	if restates := f.restates.Load(); s.restated != restates {
+		if s.restated < f.voided.Load() {
+			l.recall("")
+			s.renewSlotsAt = immediately
+		}
 		s.restated = restates
 		l.restate()
 	}
@@ -70,7 +67,7 @@ func (f *fleet) visit(l *ledger, t int64) (sent bool) {
 	return s.syncing != syncing || len(l.acc.parked) > 0 && s.renewSlotsAt != renewSlotsAt
 }
 
-// restateAll has tend visit every cluster, after an outage, a loss of data or a change of the terms of leases.
+// restateAll has tend visit every cluster, when an outage begins or ends.
 func (f *fleet) restateAll() {
 	f.restates.Add(1)
 	f.due = nil
@@ -81,10 +78,16 @@ func (f *fleet) restateAll() {
 	}
 }
 
+// voidAll is restateAll after a loss of data or a change of the terms of leases. The visits also return leases and renew poll slots.
+func (f *fleet) voidAll() {
+	f.voided.Store(f.restates.Load() + 1)
+	f.restateAll()
+}
+
 // returnAll returns all leases and reports all usage, before the gateway stops.
 func (f *fleet) returnAll(now time.Time) {
 	f.terms.Store(noLeases)
-	f.restateAll()
+	f.voidAll()
 	for len(f.due) > 0 && f.decides() {
 		f.tend(now)
 		f.pipe.Wait()
