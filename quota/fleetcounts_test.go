@@ -69,6 +69,7 @@ func TestALostReleaseEndsWithTheNextReport(t *testing.T) {
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
 	admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	poll := admit(t, a, c, waitingPop(start.Add(time.Second)), start)
+	a.releaseSlot(poll)
 	poll.slots = 0
 	a.Settle(poll, Outcome{}, start)
 	_ = refused(t, b, c, waitingPop(start.Add(time.Minute)), start, wire.RateLimited, plans.LimitParked)

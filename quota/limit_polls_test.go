@@ -1,10 +1,15 @@
 package quota
 
 import (
+	"container/heap"
 	"slices"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
 )
 
 func TestSlotsKnowTheEarliestDeadline(t *testing.T) {
@@ -14,16 +19,14 @@ func TestSlotsKnowTheEarliestDeadline(t *testing.T) {
 		var parked []*Admission
 		for range rapid.IntRange(1, 100).Draw(t, "steps") {
 			if len(parked) == 0 || rapid.IntRange(0, 2).Draw(t, "op") > 0 {
-				a := &Admission{heapIndex: -1, deadline: rapid.Int64Range(0, 50).Draw(t, "deadline")}
-				s.park(a)
+				a := &Admission{deadline: rapid.Int64Range(0, 50).Draw(t, "deadline")}
+				heap.Push(&s, a)
 				parked = append(parked, a)
 			} else {
 				i := rapid.IntRange(0, len(parked)-1).Draw(t, "who")
 				a := parked[i]
 				parked = slices.Delete(parked, i, i+1)
-				if !s.leave(a) || s.leave(a) {
-					t.Fatal("a slot is freed exactly once")
-				}
+				heap.Remove(&s, int(a.heapIndex))
 			}
 			if len(s) != len(parked) {
 				t.Fatalf("%d slots, want %d", len(s), len(parked))
@@ -45,5 +48,16 @@ func TestSlotsKnowTheEarliestDeadline(t *testing.T) {
 				t.Fatalf("earliest %d, want %d", got, want.deadline)
 			}
 		}
+	})
+}
+
+func TestASlotIsFreedOnce(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
+		c, deadline := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(1)) }), start.Add(time.Minute)
+		ended := admit(t, g, c, waitingPop(deadline), start)
+		g.Settle(ended, Outcome{}, start)
+		admit(t, g, c, waitingPop(deadline), start)
+		g.Refund(ended, start)
+		refused(t, g, c, waitingPop(deadline), start, wire.RateLimited, plans.LimitParked)
 	})
 }

@@ -155,7 +155,7 @@ func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Rep
 		d.clear()
 		return nil, report, err
 	}
-	adm := &Admission{ledger: l, cluster: d.c, heapIndex: noSlot}
+	adm := &Admission{ledger: l, cluster: d.c}
 	d.commit(adm)
 	d.countAdmitted()
 	if w := l.acc.waitlist; w != nil {
@@ -165,7 +165,7 @@ func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Rep
 		}
 		g.redis.writeWaitlist(l, now)
 	}
-	if adm.hasSlot() {
+	if adm.slots > 0 {
 		g.parked.Add(1)
 	}
 	report := l.report(nil)
