@@ -59,7 +59,9 @@ func planTable(plans []*Plan) string {
 }
 
 func formatLimit(d *Definition, l Limits) string {
-	if rate, burst := d.Rate(&l); rate != nil {
+	if rate, burst := d.Rate(&l); rate != nil && d.Name == LimitBytes {
+		return fmt.Sprintf("%s MiB/s (%s MiB)", formatNumber(*rate/(1<<20)), formatNumber(*burst/(1<<20)))
+	} else if rate != nil {
 		return fmt.Sprintf("%s/s (%s)", formatNumber(*rate), formatNumber(*burst))
 	}
 	amount := d.Amount(&l)

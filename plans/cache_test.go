@@ -137,6 +137,7 @@ func TestLoadedSnapshot(t *testing.T) {
 		BrokerTenant: scan[uuid.UUID](f, "SELECT broker_tenant_uuid FROM queengate.clusters"), Status: Active,
 		Limits: Limits{
 			RequestsPerSecond: new(60.0), RequestsBurst: new(120.0), MessagesPerSecond: new(20.0), MessagesBurst: new(100.0),
+			BytesPerSecond: new(float64(1 << 20)), BytesBurst: new(float64(16 << 20)),
 			MaxQueues: new(int64(20)), MaxPartitionsPerQueue: new(int64(1000)), MaxParkedPops: new(int64(50)),
 			MaxPayloadBytes: new(int64(256 << 10)), MaxBatchItems: new(int64(100)), MaxRetainedBytes: new(int64(1 << 30)),
 			MaxRetentionSeconds: new(int64(7 * 86400)), Zone: "UTC",
@@ -297,7 +298,7 @@ func (f *fixture) steps() []step {
 			[]any{f.cluster, f.key},
 			func(s *Snapshot) bool {
 				l := s.KeyByID(f.key).Limits
-				return l != nil && *l.RequestsPerSecond == 5 && *l.RequestsBurst == 10 && *l.MessagesPerSecond == 0 && *l.MessagesBurst == 0
+				return l != nil && *l.RequestsPerSecond == 5 && l.RequestsBurst == nil && *l.MessagesPerSecond == 0
 			},
 		},
 		{

@@ -117,10 +117,11 @@ type Key struct {
 }
 
 // KeyLimits are the rates of one key, shared with the keys that replace it by rotation. They apply in addition to the plan.
-// Only the rates with a Definition.Key are set, and the cluster's mode for that name applies. Immutable.
+// Only the rates with a Definition.Key are set, and the cluster's mode for that name applies. An unset burst stays nil, because
+// its default depends on the cluster. Immutable.
 type KeyLimits = Limits
 
-// newKeyLimits returns a key's limits with default bursts filled in, or nil if it has none. values has one for each of keyColumns.
+// newKeyLimits returns a key's limits, or nil if it has none. values has one for each of keyColumns.
 func newKeyLimits(values []*float64) *KeyLimits {
 	limited := false
 	for i := 0; i < len(values); i += 2 {
@@ -133,7 +134,6 @@ func newKeyLimits(values []*float64) *KeyLimits {
 	for i, column := range keyColumns {
 		*rateFields[column](l) = values[i]
 	}
-	l.fillBursts()
 	return l
 }
 

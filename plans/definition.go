@@ -1,6 +1,7 @@
 package plans
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -44,6 +45,23 @@ func (d *Definition) Rate(l *Limits) (perSecond, burst *float64) {
 	}
 	r, b := d.rate(l)
 	return *r, *b
+}
+
+// EffectiveBurst returns the burst of the rate, as a cluster with these limits or one of its keys has set it. An unset burst is twice the
+// rate, but at least one token, or the cluster's largest payload for the byte rate. A blocked rate has none, or its full bucket would
+// still admit requests.
+func (d *Definition) EffectiveBurst(perSecond float64, burst *float64, cluster *Limits) float64 {
+	switch {
+	case perSecond == 0:
+		return 0
+	case burst != nil:
+		return *burst
+	}
+	least := 1.0
+	if largest := cmp.Or(cluster.MaxPayloadBytes, cluster.MaxBodyBytes); largest != nil && d.Name == LimitBytes {
+		least = min(max(1, float64(*largest)), maxRate)
+	}
+	return max(least, 2*perSecond)
 }
 
 // Amount returns the count or size that l sets, or nil if it sets none or the limit is a rate.

@@ -3,7 +3,6 @@ package plans
 import (
 	"errors"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/queengate/queengate/wire"
@@ -22,6 +21,7 @@ const (
 const (
 	LimitRequests   = "req"
 	LimitMessages   = "msgs"
+	LimitBytes      = "bytes"
 	LimitDelivery   = "delivery"
 	LimitQueues     = "queues"
 	LimitPartitions = "partitions"
@@ -38,15 +38,18 @@ const (
 
 	LimitKeyRequests = "key_req" // of one API key or named rule
 	LimitKeyMessages = "key_msgs"
+	LimitKeyBytes    = "key_bytes"
 )
 
 // Limits are a cluster's effective limits: its plan plus its overrides. nil means unlimited, zero means blocked.
-// Bursts are never nil when their rate is set: an absent burst is twice the rate.
+// A cluster's bursts are never nil when their rate is set; see Definition.EffectiveBurst.
 type Limits struct {
 	RequestsPerSecond     *float64
 	RequestsBurst         *float64
 	MessagesPerSecond     *float64
 	MessagesBurst         *float64
+	BytesPerSecond        *float64 // of payloads
+	BytesBurst            *float64
 	DeliveryPerSecond     *float64 // nil: deliveries are debited from the message rate
 	DeliveryBurst         *float64
 	MaxQueues             *int64
@@ -266,6 +269,17 @@ var definitions = []Definition{
 		Label: "Default completed retention", About: "For new queues that set no retention", Unset: "Off",
 		amount: func(l *Limits) **int64 { return &l.DefaultCompletedRetentionSeconds },
 	},
+	{
+		Name: LimitBytes, Column: "max_bytes_per_sec", Burst: "bytes_burst", Key: LimitKeyBytes, Unit: "bytes_per_second",
+		Label: "Byte rate", About: "Payload bytes pushed per second",
+		Advice: "Retry after Retry-After, and push more slowly or send smaller payloads.",
+		rate:   func(l *Limits) (_, _ **float64) { return &l.BytesPerSecond, &l.BytesBurst },
+	},
+	{
+		Name: LimitKeyBytes, Unit: "bytes_per_second",
+		Label: "Key byte rate", About: "Of one API key or named rule", Unset: "Set per key",
+		Advice: "Retry after Retry-After, and push more slowly or send smaller payloads with this credential.",
+	},
 }
 
 // ByName returns every limit under its name in the database; nil means that it is not set.
@@ -315,6 +329,10 @@ func (l *Limits) Validate() error {
 		errs = append(errs, fmt.Errorf("msgs_burst = %g: want at least max_batch_items = %d, or a legal batch can never pass",
 			*l.MessagesBurst, *l.MaxBatchItems))
 	}
+	if positive(l.BytesPerSecond) && l.MaxPayloadBytes != nil && below(l.BytesBurst, float64(*l.MaxPayloadBytes)) {
+		errs = append(errs, fmt.Errorf("bytes_burst = %.0f: want at least max_payload_bytes = %d, or a legal message can never pass",
+			*l.BytesBurst, *l.MaxPayloadBytes))
+	}
 	if l.MaxPayloadBytes != nil && l.MaxBodyBytes != nil && *l.MaxPayloadBytes > *l.MaxBodyBytes {
 		errs = append(errs, fmt.Errorf("max_body_bytes = %d: want at least max_payload_bytes = %d", *l.MaxBodyBytes, *l.MaxPayloadBytes))
 	}
@@ -324,25 +342,16 @@ func (l *Limits) Validate() error {
 func positive(v *float64) bool             { return v != nil && *v > 0 }
 func below(v *float64, bound float64) bool { return v != nil && *v < bound }
 
-// fillBursts sets every rate's burst. The default is twice the rate and at least one token, since a smaller bucket admits
-// nothing. An unlimited rate has no burst, and a blocked one has zero, or its full bucket would still admit requests.
+// fillBursts sets every rate's burst. An unlimited rate has none.
 func (l *Limits) fillBursts() {
 	for _, d := range definitions {
-		if d.rate != nil {
-			rate, burst := d.rate(l)
-			*burst = effectiveBurst(*rate, *burst)
+		if d.rate == nil {
+			continue
+		}
+		if rate, burst := d.rate(l); *rate == nil {
+			*burst = nil
+		} else {
+			*burst = new(d.EffectiveBurst(**rate, *burst, l))
 		}
 	}
-}
-
-func effectiveBurst(rate, burst *float64) *float64 {
-	switch {
-	case rate == nil:
-		return nil
-	case *rate == 0:
-		return new(float64)
-	case burst == nil:
-		return new(math.Max(1, 2**rate))
-	}
-	return burst
 }

@@ -107,7 +107,7 @@ func TestMergeAgainstModel(t *testing.T) {
 		}
 		for rate, burst := range map[string]string{
 			"max_req_per_sec": "req_burst", "max_msgs_per_sec": "msgs_burst", "max_delivery_per_sec": "delivery_burst",
-			"kv_reads_per_sec": "kv_reads_burst", "kv_writes_per_sec": "kv_writes_burst",
+			"kv_reads_per_sec": "kv_reads_burst", "kv_writes_per_sec": "kv_writes_burst", "max_bytes_per_sec": "bytes_burst",
 		} {
 			switch r := model[rate]; {
 			case r == nil:
@@ -116,6 +116,13 @@ func TestMergeAgainstModel(t *testing.T) {
 				model[burst] = new(0.0)
 			case model[burst] == nil:
 				model[burst] = new(2 * *r) // whole numbers: never below one
+				largest := model["max_payload_bytes"]
+				if largest == nil {
+					largest = model["max_body_bytes"]
+				}
+				if burst == "bytes_burst" && largest != nil && *largest > *model[burst] {
+					model[burst] = largest
+				}
 			}
 		}
 		raw, err := json.Marshal(doc)
@@ -159,10 +166,13 @@ func TestValidate(t *testing.T) {
 		limits Limits
 		want   string // part of the error; "" for none
 	}{
-		"no limits are consistent":              {Limits{}, ""},
-		"a batch within the burst":              {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(100.0), MaxBatchItems: new(int64(100))}, ""},
-		"a batch beyond the burst":              {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(99.0), MaxBatchItems: new(int64(100))}, "want at least max_batch_items = 100"},
-		"a blocked rate has no batch to fit":    {Limits{MessagesPerSecond: new(0.0), MessagesBurst: new(0.0), MaxBatchItems: new(int64(100))}, ""},
+		"no limits are consistent":           {Limits{}, ""},
+		"a batch within the burst":           {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(100.0), MaxBatchItems: new(int64(100))}, ""},
+		"a batch beyond the burst":           {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(99.0), MaxBatchItems: new(int64(100))}, "want at least max_batch_items = 100"},
+		"a blocked rate has no batch to fit": {Limits{MessagesPerSecond: new(0.0), MessagesBurst: new(0.0), MaxBatchItems: new(int64(100))}, ""},
+		"a payload beyond the byte burst": {
+			Limits{BytesPerSecond: new(1.0), BytesBurst: new(99.0), MaxPayloadBytes: new(int64(100))}, "want at least max_payload_bytes = 100",
+		},
 		"a request burst below one":             {Limits{RequestsPerSecond: new(1.0), RequestsBurst: new(0.5)}, "req_burst = 0.5"},
 		"a message burst below one":             {Limits{MessagesPerSecond: new(1.0), MessagesBurst: new(0.5)}, "msgs_burst = 0.5"},
 		"a delivery burst below one":            {Limits{DeliveryPerSecond: new(1.0), DeliveryBurst: new(0.5)}, "delivery_burst = 0.5"},
@@ -220,6 +230,23 @@ func TestTheStricterStateApplies(t *testing.T) {
 			if got, want := c.cluster(id).Status, order[max(i, j)]; got != want {
 				t.Errorf("a cluster that is %s of a tenant that is %s is %s, want %s", own, its, got, want)
 			}
+		}
+	}
+}
+
+func TestAnUnsetByteBurstFitsTheLargestPayload(t *testing.T) {
+	t.Parallel()
+	for overrides, want := range map[string]float64{
+		`{}`: 200, `{"max_payload_bytes": 150}`: 200, `{"max_payload_bytes": 5000, "max_body_bytes": 9000}`: 5000,
+		`{"max_body_bytes": 9000}`: 9000, `{"max_payload_bytes": 5000, "bytes_burst": 300}`: 300,
+		`{"max_payload_bytes": 5000, "max_bytes_per_sec": 0}`: 0,
+	} {
+		o, err := ParseOverrides([]byte(overrides))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := *Merge(Limits{BytesPerSecond: new(100.0)}, o, nil).BytesBurst; got != want {
+			t.Errorf("%s: the burst is %v, want %v", overrides, got, want)
 		}
 	}
 }

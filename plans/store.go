@@ -117,7 +117,7 @@ const (
 	sqlOperators = `SELECT id FROM (SELECT id FROM queengate.users WHERE is_operator) AS operators`
 	sqlRoles     = `SELECT user_id, cluster_id, role FROM queengate.cluster_roles`
 	sqlKeys      = `SELECT id, cluster_id, hash, public_id, name, scopes, not_before, expires_at, allowed_cidrs,
-	max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, coalesce(limited_as, id)
+	max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, coalesce(limited_as, id), max_bytes_per_sec, bytes_burst
 	FROM (SELECT * FROM queengate.api_keys WHERE revoked_at IS NULL) AS live`
 	sqlRevoked = `SELECT jti, expires_at FROM queengate.revoked_tokens`
 	sqlIssuers = `SELECT id, tenant_id, name, issuer, coalesce(jwks_url, ''), audience, algorithms, rules
@@ -314,9 +314,9 @@ func (c *catalogue) scanKey(rows pgx.Rows) error {
 	var notBefore, expiresAt *time.Time
 	var cidrs []netip.Prefix
 	k := r.key
-	var rates [4]*float64 // of keyColumns
+	var rates [6]*float64 // of keyColumns
 	err := rows.Scan(&k.ID, &r.cluster, &hash, &k.PublicID, &k.Name, &scopes, &notBefore, &expiresAt, &cidrs,
-		&rates[0], &rates[1], &rates[2], &rates[3], &k.LimitedAs)
+		&rates[0], &rates[1], &rates[2], &rates[3], &k.LimitedAs, &rates[4], &rates[5])
 	if err != nil {
 		return err
 	}

@@ -46,9 +46,10 @@ func (m *pushCounter) take(i int, item wire.PushItem) error {
 
 // count adds a pushed message to quotaReq.
 func count(quotaReq *quota.Request, pairs *pairSet, i int, item *wire.PushItem) {
-	n := int64(item.Size())
+	n, stored := int64(item.Size()), int64(item.StoredSize())
 	quotaReq.Messages++
-	quotaReq.PayloadBytes += int64(item.StoredSize())
+	quotaReq.PayloadBytes += stored
+	quotaReq.IDBytes += stored - n
 	if n > quotaReq.LargestItem {
 		quotaReq.LargestItem, quotaReq.LargestIndex = n, i
 	}
@@ -205,7 +206,7 @@ func countTimers(ex *exchange, quotaReq *quota.Request, pairs *pairSet, ops []wi
 	}
 }
 
-// measureTrace charges a trace event as storage, but not as a message.
+// measureTrace charges a trace event as storage and to the byte rate, but not as a message.
 func measureTrace(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	t, err := ex.parser.ScanTrace(body)
 	quotaReq.Cost, quotaReq.Trace, quotaReq.PayloadBytes = wire.CostMessages, true, int64(t.StoredSize())
@@ -234,8 +235,8 @@ func countKV(ex *exchange, quotaReq *quota.Request, ops []wire.KVOp) {
 	}
 }
 
-// measureCycle charges sink messages as a push, state as storage and state operations as KV writes. A cycle that stores
-// nothing is otherwise charged as an ack.
+// measureCycle charges sink messages as a push, state as storage and bytes, and state operations as KV writes. A cycle
+// that stores nothing is otherwise charged as an ack.
 func measureCycle(ex *exchange, quotaReq quota.Request, body []byte) (quota.Request, error) {
 	c, err := ex.parser.ScanCycle(body)
 	if err != nil {
@@ -258,6 +259,7 @@ func measureCycle(ex *exchange, quotaReq quota.Request, body []byte) (quota.Requ
 			quotaReq.PayloadBytes += int64(len(op.Key) + len(op.Value))
 		}
 	}
+	quotaReq.Indivisible = true
 	limits := &ex.cluster.Limits
 	quotaReq.KVWrites = withinBurst(len(c.State), limits.KVWritesPerSecond, limits.KVWritesBurst)
 	if quotaReq.Cost = wire.CostSettle; quotaReq.PayloadBytes > 0 {
@@ -290,7 +292,9 @@ func measureEphemeralPush(ex *exchange, quotaReq quota.Request, body []byte) (qu
 	push, err := ex.parser.ScanEphemeralPush(body)
 	quotaReq.Transient, quotaReq.Messages = true, len(push.Payloads)
 	for i, payload := range push.Payloads {
-		if n := int64(len(payload)); n > quotaReq.LargestItem {
+		n := int64(len(payload))
+		quotaReq.PayloadBytes += n
+		if n > quotaReq.LargestItem {
 			quotaReq.LargestItem, quotaReq.LargestIndex = n, i
 		}
 	}

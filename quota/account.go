@@ -133,7 +133,7 @@ func (acc *account) bucket(i limitID, k *keyAccount) *limit.Bucket {
 	if k == nil {
 		return nil
 	}
-	if perSecond, _ := i.rateIn(k.limits); perSecond == nil {
+	if perSecond, _ := i.definition().Rate(k.limits); perSecond == nil {
 		return nil
 	}
 	return &k.buckets[i/2]
@@ -145,11 +145,8 @@ func (acc *account) rate(i limitID, k *keyAccount) (perSecond, burst float64) {
 	if i.perKey() {
 		limits = k.limits
 	}
-	r, b := i.rateIn(limits)
-	if b == nil {
-		return *r, 2 * *r
-	}
-	return *r, *b
+	r, b := i.definition().Rate(limits)
+	return *r, i.definition().EffectiveBurst(*r, b, acc.limits)
 }
 
 // refund returns an admission's tokens to their buckets.

@@ -205,6 +205,28 @@ var faults = []fault{
 		code: wire.BatchExceedsBurst, limit: plans.LimitMessages,
 	},
 	{
+		name: "byte bucket of the key", costs: onPush, key: byteRate(1, 10), bucket: "key",
+		code: wire.RateLimited, limit: plans.LimitKeyBytes,
+		prepare: func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, key *plans.Key) {
+			g.Settle(admit(t, g, c, by(key, push(1)), start), Outcome{}, start)
+		},
+	},
+	{
+		name: "request above the byte burst of the key", costs: onPush, key: byteRate(1, 8), bucket: "key",
+		code: wire.BatchExceedsBurst, limit: plans.LimitKeyBytes,
+	},
+	{
+		name: "byte bucket", costs: onPush, limits: byteRate(1, 10), bucket: "bytes",
+		code: wire.RateLimited, limit: plans.LimitBytes,
+		prepare: func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, _ *plans.Key) {
+			g.Settle(admit(t, g, c, push(1), start), Outcome{}, start)
+		},
+	},
+	{
+		name: "request above the byte burst", costs: onPush, limits: byteRate(1, 8), bucket: "bytes",
+		code: wire.BatchExceedsBurst, limit: plans.LimitBytes,
+	},
+	{
 		name: "delivery bucket", costs: onPop, limits: deliveryRate(1, 10),
 		code: wire.RateLimited, limit: plans.LimitDelivery,
 		prepare: func(t *testing.T, g ledgerUnderTest, c *plans.Cluster, _ *plans.Key) {

@@ -25,6 +25,7 @@ func TestEveryLimitHasACompleteRow(t *testing.T) {
 func TestTheWaitlistKeyChangesWithTheRates(t *testing.T) {
 	t.Parallel()
 	ratesByKey := map[string][]string{
+		"w3": {"key_req", "req", "key_msgs", "msgs", "key_bytes", "bytes", "delivery", "kv_reads", "kv_writes"},
 		"w2": {"key_req", "req", "key_msgs", "msgs", "delivery", "kv_reads", "kv_writes"},
 	}
 	got, want := countedNames[:limitRates], ratesByKey[waitlistKey]

@@ -211,7 +211,7 @@ type Limit struct {
 	Name         string  // req, msgs, queues, partitions, payload, batch, body, retention, parked, storage, month, redrives
 	Limit        float64 // the plan's number
 	Used         float64 // what counted against it, in Unit
-	Unit         string  // requests_per_second, messages_per_second, queues, partitions, bytes, items, seconds, polls, messages, redrives
+	Unit         string  // such as requests_per_second, bytes_per_second, queues, partitions, bytes, items, seconds, polls or messages
 	ResetSeconds float64 // until the refused request would fit; 0 when time does not cure it
 }
 

@@ -56,7 +56,7 @@ type APIKeyCreate struct {
 	NotBefore    *time.Time   `json:"not_before,omitzero"`
 	ExpiresAt    *time.Time   `json:"expires_at,omitzero"`
 	AllowedCIDRs []string     `json:"allowed_cidrs,omitzero" maxItems:"64" doc:"Networks or addresses. Empty allows all."`
-	Limits       Limits       `json:"limits,omitzero" doc:"max_req_per_sec, req_burst, max_msgs_per_sec and msgs_burst."`
+	Limits       Limits       `json:"limits,omitzero" doc:"max_req_per_sec, max_msgs_per_sec, max_bytes_per_sec and their bursts."`
 	UniqueName   bool         `json:"unique_name,omitzero" doc:"Fail with 409 if an active or pending key of the cluster has this name."`
 }
 

@@ -149,12 +149,16 @@ func (a *app) showLimits(ctx context.Context, c *control.Client, args []string) 
 		} else if l.Field == "" {
 			value, source = "", "each key"
 		}
-		if l.Used != nil && strings.HasSuffix(l.Field, "_bytes") {
+		if l.Used != nil && limittext.IsSize(l.Field) {
 			used = roundedSize(int64(*l.Used))
 		} else if l.Used != nil {
 			used = fmt.Sprintf("%.0f", *l.Used)
 		}
-		rows = append(rows, row{l.Name, l.Field, value, l.Burst, used, source, l.Mode, l.Refused, l.Shadowed})
+		var burst any = l.Burst
+		if l.Burst != nil && limittext.IsSize(l.Field) {
+			burst = limittext.Format(l.Field, l.Burst)
+		}
+		rows = append(rows, row{l.Name, l.Field, value, burst, used, source, l.Mode, l.Refused, l.Shadowed})
 	}
 	rows = append(rows, row{}, row{"Maximum delay:", limittext.Format("max_delay_ms", limits.Limits["max_delay_ms"])})
 	if seconds := limits.Limits[limittext.DefaultRetention]; seconds != nil {

@@ -49,7 +49,7 @@ type app struct {
 	targetNote  sync.Once
 	stopWaiting <-chan struct{} // if set, closing it ends the waits for rate limits
 
-	messageRateWaits atomic.Int64 // how often a request has waited for a message rate
+	pushRateWaits atomic.Int64 // how often a request has waited for a message or byte rate
 }
 
 // run executes a command line and returns the exit status.

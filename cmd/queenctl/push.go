@@ -200,12 +200,12 @@ func (p *pusher) stream(ctx context.Context, input iter.Seq2[inputMessage, error
 		if len(batch) == 0 {
 			return readErr
 		}
-		waits := p.app.messageRateWaits.Load()
+		waits := p.app.pushRateWaits.Load()
 		if err := p.send(ctx, batch); err != nil {
 			return err
 		}
 		p.burst += len(batch)
-		if len(batch) < min(size, firstBatchSize) || p.app.messageRateWaits.Load() != waits {
+		if len(batch) < min(size, firstBatchSize) || p.app.pushRateWaits.Load() != waits {
 			p.burst = 0
 		}
 		bar.set(p.totals.sum())

@@ -19,8 +19,8 @@ func (a *app) waitOut() func(context.Context, *client.Error, time.Duration) bool
 		if refusal.Limit == nil && refusal.Code != "" { // without a code, it comes from a proxy's rate limit
 			return false
 		}
-		if refusal.Limit != nil && refusal.Limit.Unit == "messages_per_second" {
-			a.messageRateWaits.Add(1)
+		if refusal.Limit != nil && (refusal.Limit.Unit == "messages_per_second" || refusal.Limit.Unit == "bytes_per_second") {
+			a.pushRateWaits.Add(1)
 		}
 		isRate := refusal.Limit != nil && strings.HasSuffix(refusal.Limit.Unit, "_per_second")
 		if (!isRate || pause > quietWait || refusal.Attempts > 5) && time.Since(reported) > time.Minute {

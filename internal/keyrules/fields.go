@@ -14,7 +14,7 @@ import (
 )
 
 // LimitNames are the limits that a key can have. Each rate is followed by its burst.
-var LimitNames = []string{"max_req_per_sec", "req_burst", "max_msgs_per_sec", "msgs_burst"}
+var LimitNames = []string{"max_req_per_sec", "req_burst", "max_msgs_per_sec", "msgs_burst", "max_bytes_per_sec", "bytes_burst"}
 
 // Violation is a field that breaks a rule.
 type Violation struct{ Field, Reason string }

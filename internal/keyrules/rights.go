@@ -85,7 +85,10 @@ func exceedsLimits(limits, bound wire.Limits) *Violation {
 		if limits[rate] == nil || *limits[rate] > *bound[rate] {
 			return violation("limits", "has a %s of %.10g", rate, *bound[rate])
 		}
-		if most := effectiveBurst(*bound[rate], bound[burst]); effectiveBurst(*limits[rate], limits[burst]) > most {
+		most := effectiveBurst(*bound[rate], bound[burst])
+		// An unset bytes_burst grows to the plan's largest payload, so it may exceed any that is set.
+		unbounded := burst == "bytes_burst" && *limits[rate] > 0 && limits[burst] == nil && bound[burst] != nil
+		if unbounded || effectiveBurst(*limits[rate], limits[burst]) > most {
 			return violation("limits", "has a %s of %.10g", burst, most)
 		}
 	}

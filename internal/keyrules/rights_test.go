@@ -33,6 +33,10 @@ func TestExceeds(t *testing.T) {
 		{`"allowed_cidrs": ["10.1.2.3", "::1"]`, office, "allowed_cidrs"},
 		{office, `"allowed_cidrs": ["10.1.0.0/24"]`, "allowed_cidrs"},
 		{slow, slow, ""},
+		{"", `"limits": {"max_bytes_per_sec": 10}`, "limits"},
+		{`"limits": {"max_bytes_per_sec": 10}`, `"limits": {"max_bytes_per_sec": 10}`, ""},
+		{`"limits": {"max_bytes_per_sec": 10}`, `"limits": {"max_bytes_per_sec": 10, "bytes_burst": 500}`, "limits"},
+		{`"limits": {"max_bytes_per_sec": 10, "bytes_burst": 500}`, `"limits": {"max_bytes_per_sec": 10, "bytes_burst": 500}`, ""},
 		{"", slow, "limits"},
 		{`"limits": {"max_msgs_per_sec": 7}`, slow, ""},
 		{`"limits": {"max_msgs_per_sec": 8}`, slow, "limits"}, // its default burst is 16

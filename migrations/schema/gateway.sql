@@ -76,6 +76,8 @@ CREATE TABLE queengate.api_keys (
     creator text,
     creator_key uuid,
     creator_user uuid,
+    max_bytes_per_sec queengate.rate,
+    bytes_burst queengate.rate,
     UNIQUE (hash),
     UNIQUE (public_id),
     PRIMARY KEY (id),
@@ -93,9 +95,9 @@ CREATE TABLE queengate.api_keys (
 CREATE INDEX api_keys_age ON queengate.api_keys USING btree (LEAST(revoked_at, expires_at));
 CREATE INDEX api_keys_cluster ON queengate.api_keys USING btree (cluster_id);
 CREATE INDEX api_keys_rotated ON queengate.api_keys USING btree (rotated_from) WHERE (rotated_from IS NOT NULL);
-CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, restricted ON queengate.api_keys FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
+CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_bytes_per_sec, bytes_burst, restricted ON queengate.api_keys FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
-CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, restricted ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.log_change('key', 'id');
+CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_bytes_per_sec, bytes_burst, restricted ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.log_change('key', 'id');
 
 CREATE TABLE queengate.backlogs (
     cluster_id uuid NOT NULL,
@@ -334,6 +336,8 @@ CREATE TABLE queengate.demand (
     parked bytea,
     sizes bytea,
     refused_pushes bytea,
+    bytes bytea,
+    refused_for_bytes bytea,
     PRIMARY KEY (cluster_id, hour, id),
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
 );
@@ -794,6 +798,8 @@ CREATE TABLE queengate.plans (
     max_consumer_groups queengate.amount,
     max_schedules queengate.amount,
     default_completed_retention_seconds queengate.amount,
+    max_bytes_per_sec queengate.rate,
+    bytes_burst queengate.rate,
     PRIMARY KEY (code),
     CHECK (cell_class = ANY (ARRAY['shared'::text, 'dedicated'::text])),
     CHECK (queengate.valid_features(features)),
@@ -1497,8 +1503,8 @@ CREATE OR REPLACE FUNCTION queengate.valid_modes(p_modes jsonb)
 AS $function$
     SELECT jsonb_typeof(p_modes) = 'object' AND NOT EXISTS (
         SELECT FROM jsonb_each(CASE WHEN jsonb_typeof(p_modes) = 'object' THEN p_modes ELSE '{}' END) AS e(key, value)
-        WHERE e.key NOT IN ('req', 'msgs', 'delivery', 'key_req', 'key_msgs', 'queues', 'partitions', 'payload', 'batch',
-                'body', 'retention', 'parked', 'storage', 'month', 'kv_reads', 'kv_writes', 'kv_rows', 'kv_bytes', 'timers',
+        WHERE e.key NOT IN ('req', 'msgs', 'bytes', 'delivery', 'key_req', 'key_msgs', 'key_bytes', 'queues', 'partitions', 'payload',
+                'batch', 'body', 'retention', 'parked', 'storage', 'month', 'kv_reads', 'kv_writes', 'kv_rows', 'kv_bytes', 'timers',
                 'timer_horizon', 'stream_queries', 'eph_bytes', 'eph_queues', 'groups', 'schedules')
            OR e.value NOT IN ('"enforce"', '"shadow"', '"off"'))
 $function$;

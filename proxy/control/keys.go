@@ -37,7 +37,8 @@ const (
 			CASE WHEN revoked_at IS NOT NULL THEN 'revoked' WHEN expires_at <= now() THEN 'expired'
 				WHEN not_before > now() THEN 'pending' ELSE 'active' END AS status,
 			json_strip_nulls(json_build_object('max_req_per_sec', max_req_per_sec, 'req_burst', req_burst,
-				'max_msgs_per_sec', max_msgs_per_sec, 'msgs_burst', msgs_burst)) AS limits,
+				'max_msgs_per_sec', max_msgs_per_sec, 'msgs_burst', msgs_burst,
+				'max_bytes_per_sec', max_bytes_per_sec, 'bytes_burst', bytes_burst)) AS limits,
 			creator_user, creator_key, ` + keyCreator + ` AS created_by
 		FROM queengate.api_keys k WHERE cluster_id = $1`
 	keyIsLive = "revoked_at IS NULL AND coalesce(expires_at > now(), true)"

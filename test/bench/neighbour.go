@@ -75,7 +75,8 @@ type neighbour struct{ broker, gateway, gatewayTLS *target }
 func (w *world) moveIn(ctx context.Context) (err error) {
 	if w.neighbour == nil {
 		w.neighbour, err = w.addTenant(ctx, "noisy", neighbourRate, fmt.Sprintf(
-			`{"max_req_per_sec":%d,"req_burst":%[1]d,"max_msgs_per_sec":null,"msgs_burst":null,"max_retained_bytes":null}`, neighbourRate,
+			`{"max_req_per_sec":%d,"req_burst":%[1]d,"max_msgs_per_sec":null,"max_bytes_per_sec":null,"max_retained_bytes":null}`,
+			neighbourRate,
 		))
 	}
 	return err

@@ -123,7 +123,7 @@ func (s *system) newCluster(t *testing.T, overrides string) *cluster {
 
 const unlimited = `{"max_req_per_sec":null,"req_burst":null,"max_msgs_per_sec":null,"msgs_burst":null,"max_queues":null,
 	"max_partitions_per_queue":null,"max_parked_pops":null,"max_payload_bytes":null,"max_batch_items":null,"max_body_bytes":null,
-	"max_retained_bytes":null,"max_retention_seconds":null,"monthly_msgs_quota":null}`
+	"max_retained_bytes":null,"max_retention_seconds":null,"monthly_msgs_quota":null,"max_bytes_per_sec":null,"bytes_burst":null}`
 
 // override sets the limits of the cluster: unlimited but for the given ones.
 func (c *cluster) override(t *testing.T, overrides string) {

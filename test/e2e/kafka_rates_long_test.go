@@ -86,13 +86,19 @@ func TestKafkaPythonKeepsItsOrder(t *testing.T) {
 		pause          time.Duration
 		debt           int // records that use up the overdraft first; the rate is then raised after six seconds
 		wantConfirmed  int // at least
+		rates          string
 	}{
-		"large batches":        {`{"batch_size": 65536}`, 5000, 100, 0, 0, 5000},
-		"a client id":          {`{"client_id": "billing"}`, 8000, 1, 0, 0, 8000},
-		"beyond the overdraft": {`{"delivery_timeout_ms": 600000}`, 20_000, 1, 0, 0, 11_200},
-		"a short timeout":      {`{"client_id": "billing", "request_timeout_ms": 5000}`, 12, 1, 150 * time.Millisecond, 16_000, 1},
+		"large batches":        {`{"batch_size": 65536}`, 5000, 100, 0, 0, 5000, ratesOfFree},
+		"a client id":          {`{"client_id": "billing"}`, 8000, 1, 0, 0, 8000, ratesOfFree},
+		"beyond the overdraft": {`{"delivery_timeout_ms": 600000}`, 20_000, 1, 0, 0, 11_200, ratesOfFree},
+		"a short timeout":      {`{"client_id": "billing", "request_timeout_ms": 5000}`, 12, 1, 150 * time.Millisecond, 16_000, 1, ratesOfFree},
 		"one in flight": {
 			`{"client_id": "billing", "request_timeout_ms": 5000, "max_in_flight_requests_per_connection": 1}`, 500, 1, 0, 16_000, 500,
+			ratesOfFree,
+		},
+		"the byte rate": {`{"batch_size": 65536}`, 5000, 100, 0, 0, 5000, `{"max_bytes_per_sec":2000,"bytes_burst":10000}`},
+		"beyond the overdraft of bytes": {
+			`{"request_timeout_ms": 5000, "batch_size": 65536}`, 3000, 1000, 0, 0, 1000, `{"max_bytes_per_sec":2000,"bytes_burst":10000}`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -100,7 +106,7 @@ func TestKafkaPythonKeepsItsOrder(t *testing.T) {
 			k := newKafkaCluster(t, s.newCluster(t, ""))
 			k.create("t", 1)
 			k.create("debt", 1)
-			k.c.override(t, ratesOfFree)
+			k.c.override(t, tc.rates)
 			k.c.settle(t)
 			if tc.debt > 0 {
 				debt, _ := k.produceRaw("debt", time.Minute, rawBatch(-1, -1, tc.debt, "1"))

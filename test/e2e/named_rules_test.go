@@ -121,6 +121,15 @@ func (r ruleCluster) awaitStored(cluster string, want map[string]int64) {
 	r.wantStored(cluster, "", want)
 }
 
+func rulesHaveAByteRate(r ruleCluster) {
+	rule := teamRule("a", "uploads", 0)
+	rule.Limits = wire.Limits{"max_bytes_per_sec": new(0.0001), "bytes_burst": new(100.0)}
+	r.setRules(rule)
+	app := r.as(r.token("a"), r.c.slug)
+	app.want(201, "POST /api/v1/push", pushOfSize(100))
+	app.want(429, "POST /api/v1/push", pushOfSize(3)).has(`{"limit":{"name":"key_bytes"}}`)
+}
+
 func TestNamedRules(t *testing.T) {
 	// Not parallel, because its subtests are: see stack.ReserveCore.
 	avoidMonthEnd()
@@ -133,6 +142,7 @@ func TestNamedRules(t *testing.T) {
 		"same name":     equalRuleNamesStayApart,
 		"redrive":       redriveIsBilledToTheRule,
 		"kafka":         kafkaPaysTheRules,
+		"byte rate":     rulesHaveAByteRate,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

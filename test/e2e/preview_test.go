@@ -61,6 +61,7 @@ func TestPreviewAndRefusalOfEachLimit(t *testing.T) {
 	}{
 		{"req", "max_req_per_sec", .001, push, 1, `"refused":1`},
 		{"msgs", "max_msgs_per_sec", .001, push, 2, `"refused":2`},
+		{"bytes", "max_bytes_per_sec", .001, push, 2, `"refused":2`},
 		{"delivery", "max_delivery_per_sec", 0, "GET /api/v1/pop/queue/q ", 2, `"refused":2`},
 		{"parked", "max_parked_pops", 0, "GET /api/v1/pop/queue/q?wait=true&timeout=50 ", 2, `"refused":2`},
 		{"payload", "max_payload_bytes", 3, push, 2, `"refused":2,"peak":4`},
@@ -111,7 +112,8 @@ func TestPreviewAndRefusalOfEachLimit(t *testing.T) {
 			sent := decode[wire.Refusal](t, refusals[0].body)
 			found := op.get("/refusals/"+sent.RequestID).has(`{"code":%q,"status":%d,"cluster":%q,"key":{"name":"default"},"limit":{"name":%q,"limit":%v,"used":%v}}`,
 				sent.Code, refusals[0].status, twin, c.limit, sent.Limit.Limit, sent.Limit.Used)
-			if field := strings.Replace(c.field, "max_msgs_per_sec", "msgs_burst", 1); !strings.Contains(found.text("fix"), field) {
+			bursts := strings.NewReplacer("max_msgs_per_sec", "msgs_burst", "max_bytes_per_sec", "bytes_burst")
+			if field := bursts.Replace(c.field); !strings.Contains(found.text("fix"), field) {
 				t.Errorf("the fix does not name %s: %s", field, found.body)
 			}
 			d, _ := plans.Define(c.limit)

@@ -36,6 +36,23 @@ test('a late suggestion leaves the field alone in which the operator is about to
   await expect(ui.field('Message rate')).toHaveValue('1000');
 });
 
+test('the byte rate is shown and typed with units', async ({ operator: ui, tenant, server }) => {
+  await assignPlan(server, tenant, { max_bytes_per_sec: 1, bytes_burst: 4096 });
+  expect(await pushEach(tenant, 10, 'x'.repeat(1022))).toBe(6);
+  await ui.open('admin/clusters/detail', { id: tenant.slug });
+  const limit = ui.limit('Byte rate');
+  await expect(notices(ui)).toHaveText([/^Byte rate limit: .* smaller payloads/]);
+  await expect(limit).toContainText('Burst 4 KiB');
+  await expect(limit.locator('.chart')).toHaveAccessibleName(/The peak was \d+ KiB\/s.* above the limit of 1 B\/s/);
+  await expect(ui.field('Byte burst')).not.toHaveValue('');
+  await ui.field('Byte rate').fill('2 MiB/s');
+  await ui.field('Byte burst').fill('8MiB');
+  await ui.click('Preview change');
+  await ui.save('Save overrides');
+  const { overrides } = await server.admin<{ overrides: object }>('GET', `/clusters/${tenant.slug}`);
+  expect(overrides).toEqual({ max_bytes_per_sec: 2 << 20, bytes_burst: 8 << 20 });
+});
+
 test('an operator raises a limit beside its chart, and other overrides stay', async ({
   operator: ui,
   tenant,

@@ -12,15 +12,15 @@ const (
 )
 
 // hiddenColumns are the columns that the estimate reads.
-var hiddenColumns = [...]seriesID{seriesRefusedPushes, seriesMessages, seriesDelivery, sizesColumn}
+var hiddenColumns = [...]seriesID{seriesRefusedPushes, seriesRefusedForBytes, seriesMessages, seriesDelivery, sizesColumn}
 
 // hasHiddenDemand reports whether refused pushes hide demand on a limit.
 func hasHiddenDemand(id seriesID) bool {
-	return id == seriesRequests || id == seriesMessages || id == seriesDelivery
+	return id == seriesRequests || id == seriesMessages || id == seriesBytes || id == seriesDelivery
 }
 
 // refusers selects refused pushes by the rate that refused them.
-type refusers struct{ messages, requests bool }
+type refusers struct{ messages, bytes, requests bool }
 
 // extraDemand is added to one second of a limit. As in bucket.replay, requests need their amount, and a debit is always taken.
 type extraDemand struct{ requests, amount, debit int64 }
@@ -28,19 +28,22 @@ type extraDemand struct{ requests, amount, debit int64 }
 // hidden returns what the selected pushes of a second would have added to a limit. It leaves out the pushes that the limit
 // refused itself, which its own series has. withDeliveries says that deliveries are debited from the message rate.
 func (h *hourSum) hidden(id seriesID, second int64, by refusers, withDeliveries bool) extraDemand {
-	refused := h.series[seriesRefusedPushes][second]
-	if refused == 0 {
+	refused, refusedForBytes := h.series[seriesRefusedPushes][second], h.series[seriesRefusedForBytes][second]
+	if refused|refusedForBytes == 0 {
 		return extraDemand{}
 	}
 	r := h.ratiosAt(second)
-	var byMessageRate, byRequestRate float64 // in messages
+	var byMessageRate, byByteRate, byRequestRate float64 // in messages
 	if by.messages {
 		byMessageRate = float64(refused.amount())
+	}
+	if by.bytes {
+		byByteRate = float64(refusedForBytes.amount())
 	}
 	if by.requests {
 		byRequestRate = float64(refused.requests()) * r.batch
 	}
-	deliveries := (byMessageRate + byRequestRate) * r.deliveries
+	deliveries := (byMessageRate + byByteRate + byRequestRate) * r.deliveries
 	consumerRequests := deliveries * r.requests
 
 	var extra extraDemand
@@ -50,14 +53,17 @@ func (h *hourSum) hidden(id seriesID, second int64, by refusers, withDeliveries 
 			t := h.traffic(int(second), int(second)+1)
 			consumerRequests += max(0, float64(t.admitted())*r.deliveries*r.requests-float64(t.consumerRequests))
 		}
-		extra.requests = round(byMessageRate/r.batch + consumerRequests)
+		extra.requests = round((byMessageRate+byByteRate)/r.batch + consumerRequests)
 		extra.amount = extra.requests
 	case seriesMessages:
-		extra.requests = round(byRequestRate / r.batch)
-		extra.amount = round(byRequestRate)
+		extra.requests = round((byRequestRate + byByteRate) / r.batch)
+		extra.amount = round(byRequestRate + byByteRate)
 		if withDeliveries {
 			extra.debit = round(deliveries)
 		}
+	case seriesBytes:
+		extra.requests = round((byRequestRate + byMessageRate) / r.batch)
+		extra.amount = round((byRequestRate + byMessageRate) * r.size)
 	case seriesDelivery:
 		extra.requests = int64(math.Ceil(consumerRequests / 2))
 		extra.amount = round(deliveries)
@@ -70,6 +76,7 @@ func round(f float64) int64 { return int64(math.Round(f)) }
 // ratios describe the traffic of one block.
 type ratios struct {
 	batch      float64 // messages per push
+	size       float64 // bytes per message
 	deliveries float64 // per admitted message
 	requests   float64 // pops and acks per delivery
 }
@@ -77,6 +84,7 @@ type ratios struct {
 // traffic is the sum of some seconds.
 type traffic struct {
 	pushes, messages, refused   int64 // at the message rate
+	bytes, refusedForBytes      int64 // at the byte rate; the latter in messages
 	delivered, consumerRequests int64
 	throttled                   bool // the request rate has refused a push
 }
@@ -85,6 +93,8 @@ func (t *traffic) add(other traffic) {
 	t.pushes += other.pushes
 	t.messages += other.messages
 	t.refused += other.refused
+	t.bytes += other.bytes
+	t.refusedForBytes += other.refusedForBytes
 	t.delivered += other.delivered
 	t.consumerRequests += other.consumerRequests
 	t.throttled = t.throttled || other.throttled
@@ -102,6 +112,7 @@ func (t *traffic) ratios(groups int, unthrottled *traffic) ratios {
 	if t.pushes > 0 {
 		r.batch = max(1, float64(t.messages)/float64(t.pushes))
 	}
+	r.size = float64(t.bytes) / float64(max(1, t.admitted()+t.refusedForBytes))
 	r.requests = max(2/r.batch, t.requestsPerDelivery())
 	evidence := t
 	if t.throttled {
@@ -159,6 +170,8 @@ func (h *hourSum) traffic(from, to int) (t traffic) {
 		t.pushes += pushed.requests()
 		t.messages += pushed.amount()
 		t.refused += refused.amount()
+		t.bytes += h.series[seriesBytes][i].amount()
+		t.refusedForBytes += h.series[seriesRefusedForBytes][i].amount()
 		t.throttled = t.throttled || refused.requests() > 0
 		t.delivered += popped.amount()
 		t.consumerRequests += popped.requests() + h.series[seriesRequests][i].amount()

@@ -42,7 +42,9 @@ func (l workload) run(w *world, limits values) (refused int64) {
 	waiting := make([]int, l.groups)
 	for i := range 30 * 60 {
 		now := start.Add(time.Duration(i) * time.Second / 30)
-		stored := send(w.gateways[0], push(1), 0, now)
+		req := push(1)
+		req.PayloadBytes = 100_000
+		stored := send(w.gateways[0], req, 0, now)
 		for group := range waiting {
 			if stored {
 				waiting[group]++
@@ -80,6 +82,31 @@ func TestAPreviewCountsTheDeliveriesOfThePushesThatPass(t *testing.T) {
 			if refused := float64(l.run(new(world), after)); math.Abs(predicted-refused) > 0.05*refused {
 				t.Errorf("%d groups, %v: predicted %v, refused %v", groups, after, predicted, refused)
 			}
+		}
+	}
+}
+
+// Raising one of the two rates lets the pushes that it refused reach the other.
+func TestAPreviewPassesRefusedPushesBetweenTheMessageAndByteRates(t *testing.T) {
+	shared, end := newWorld(t), start.Add(time.Minute)
+	for binding, limits := range map[string][2]values{
+		plans.LimitBytes:    {{"max_msgs_per_sec": 10, "max_bytes_per_sec": 2e6}, {"max_msgs_per_sec": 100, "max_bytes_per_sec": 2e6}},
+		plans.LimitMessages: {{"max_msgs_per_sec": 20, "max_bytes_per_sec": 1e6}, {"max_msgs_per_sec": 20, "max_bytes_per_sec": 1e7}},
+	} {
+		w, l := shared.newCluster(t), workload{}
+		l.run(w, limits[0])
+		w.flush(end)
+		change := Change{Before: w.cluster(limits[0]), After: w.cluster(limits[1]), Replay: AllLimits}
+		impacts, err := w.recorder.Preview(t.Context(), []Change{change}, end)
+		w.check(err)
+		var predicted float64
+		for _, impact := range append(impacts.Worse, impacts.Remaining...) {
+			if impact.Limit == binding {
+				predicted = float64(impact.Refused)
+			}
+		}
+		if refused := float64(l.run(new(world), limits[1])); refused == 0 || math.Abs(predicted-refused) > 0.05*refused {
+			t.Errorf("%s: predicted %v, refused %v", binding, predicted, refused)
 		}
 	}
 }

@@ -239,7 +239,7 @@ func (c *Change) raisedBesides(name string) refusers {
 		after, limited := rateOf(&d, &c.After.Limits)
 		return other != name && limitedBefore && (!limited || !before.covers(after))
 	}
-	return refusers{messages: raises(plans.LimitMessages), requests: raises(plans.LimitRequests)}
+	return refusers{messages: raises(plans.LimitMessages), bytes: raises(plans.LimitBytes), requests: raises(plans.LimitRequests)}
 }
 
 // replayRate adds the steps for a rate, and returns a function that gives their result.

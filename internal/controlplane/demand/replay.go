@@ -180,7 +180,7 @@ func (b *bucket) absorbs(h *hourSum) bool {
 // replay runs the seconds of an hour that are not before from. A preview spends most of its time in this loop.
 func (b *bucket) replay(h *hourSum, from int64) {
 	start := h.hour * hourSeconds
-	hides := h.used[seriesRefusedPushes] && hasHiddenDemand(b.id)
+	hides := (h.used[seriesRefusedPushes] || h.used[seriesRefusedForBytes]) && hasHiddenDemand(b.id)
 	if !hides && b.absorbs(h) {
 		from = max(from, start+hourSeconds-2) // only the end of the hour affects the next
 	}
@@ -194,7 +194,7 @@ func (b *bucket) replay(h *hourSum, from int64) {
 			debit, parts = delivery[i].amount(), parts|delivery[i].parts()
 		}
 		if hides {
-			parts |= h.series[seriesRefusedPushes][i].parts()
+			parts |= h.series[seriesRefusedPushes][i].parts() | h.series[seriesRefusedForBytes][i].parts()
 		}
 		if parts == 0 {
 			continue

@@ -21,6 +21,10 @@ BEGIN
         RAISE EXCEPTION 'max_batch_items % exceeds msgs_burst %: a legal batch could never pass',
             p.max_batch_items, coalesce(p.msgs_burst, greatest(1, 2 * p.max_msgs_per_sec)) USING ERRCODE = 'invalid_parameter_value';
     END IF;
+    IF p.max_bytes_per_sec > 0 AND p.max_payload_bytes > p.bytes_burst THEN
+        RAISE EXCEPTION 'max_payload_bytes % exceeds bytes_burst %: a legal message could never pass', p.max_payload_bytes, p.bytes_burst
+            USING ERRCODE = 'invalid_parameter_value';
+    END IF;
     IF p.max_payload_bytes > p.max_body_bytes THEN
         RAISE EXCEPTION 'max_payload_bytes % exceeds max_body_bytes %', p.max_payload_bytes, p.max_body_bytes
             USING ERRCODE = 'invalid_parameter_value';

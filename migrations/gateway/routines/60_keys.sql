@@ -126,6 +126,14 @@ BEGIN
 END
 $$;
 
+-- key_limits returns the rates and bursts that a key has.
+CREATE OR REPLACE FUNCTION queengate.key_limits(k queengate.api_keys) RETURNS jsonb
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(jsonb_strip_nulls(to_jsonb(k))) WHERE key ~ '_(per_sec|burst)$'
+$$;
+
 -- set_api_key_limits gives a key limits of its own, under those of its cluster, live: rates and bursts per second by the
 -- names of plans. An absent name keeps its value, null lifts the limit, zero blocks the key. A key that was rotated and its
 -- twins have them together, whichever is named.
@@ -134,32 +142,24 @@ LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+    c_names constant text[] := '{max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_bytes_per_sec, bytes_burst}';
     v_old queengate.api_keys;
     v_new queengate.api_keys;
-    v_was jsonb;
-    v_is  jsonb;
 BEGIN
     PERFORM queengate.lock_changes();
     v_old := queengate.api_key(p_cluster, p_key);
     PERFORM queengate.check_limits(p_limits);
-    IF p_limits - ARRAY['max_req_per_sec', 'req_burst', 'max_msgs_per_sec', 'msgs_burst'] <> '{}' THEN
-        RAISE EXCEPTION 'a key can have only max_req_per_sec, req_burst, max_msgs_per_sec and msgs_burst, not %', p_limits
-            USING ERRCODE = 'invalid_parameter_value';
+    IF p_limits - c_names <> '{}' THEN
+        RAISE EXCEPTION 'a key can have only %, not %', array_to_string(c_names, ', '), p_limits USING ERRCODE = 'invalid_parameter_value';
     END IF;
     v_new := jsonb_populate_record(v_old, p_limits);
-    IF v_new.max_req_per_sec > 0 AND v_new.req_burst < 1 OR v_new.max_msgs_per_sec > 0 AND v_new.msgs_burst < 1 THEN
-        RAISE EXCEPTION 'a burst below 1 would let nothing through: %', p_limits USING ERRCODE = 'invalid_parameter_value';
-    END IF;
-    UPDATE queengate.api_keys SET (max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst)
-        = (v_new.max_req_per_sec, v_new.req_burst, v_new.max_msgs_per_sec, v_new.msgs_burst)
+    PERFORM queengate.check_plan(jsonb_populate_record(NULL::queengate.plans, queengate.key_limits(v_new)));
+    UPDATE queengate.api_keys SET (max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_bytes_per_sec, bytes_burst)
+        = (v_new.max_req_per_sec, v_new.req_burst, v_new.max_msgs_per_sec, v_new.msgs_burst, v_new.max_bytes_per_sec, v_new.bytes_burst)
         WHERE cluster_id = p_cluster AND revoked_at IS NULL
           AND coalesce(limited_as, id) = coalesce(v_old.limited_as, v_old.id);
-    v_was := jsonb_build_object('max_req_per_sec', v_old.max_req_per_sec, 'req_burst', v_old.req_burst,
-        'max_msgs_per_sec', v_old.max_msgs_per_sec, 'msgs_burst', v_old.msgs_burst);
-    v_is := jsonb_build_object('max_req_per_sec', v_new.max_req_per_sec, 'req_burst', v_new.req_burst,
-        'max_msgs_per_sec', v_new.max_msgs_per_sec, 'msgs_burst', v_new.msgs_burst);
     PERFORM queengate.audit((queengate.cluster(p_cluster)).tenant_id, p_cluster, 'api_key_limited', p_key::text,
-        jsonb_build_object('public_id', v_old.public_id, 'from', jsonb_strip_nulls(v_was), 'to', jsonb_strip_nulls(v_is)));
+        jsonb_build_object('public_id', v_old.public_id, 'from', queengate.key_limits(v_old), 'to', queengate.key_limits(v_new)));
 END
 $$;
 
@@ -222,8 +222,9 @@ BEGIN
     v_id := queengate.issue_api_key(p_cluster, v_old.name, p_hash, p_public_id,
         v_old.scopes || ARRAY(SELECT jsonb_array_elements_text(v_old.restricted -> 'scopes')), NULL, v_expires, v_old.allowed_cidrs,
         v_old.restricted -> 'only');
-    UPDATE queengate.api_keys SET (rotated_from, limited_as, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst)
-        = (p_key, coalesce(v_old.limited_as, p_key), v_old.max_req_per_sec, v_old.req_burst, v_old.max_msgs_per_sec, v_old.msgs_burst) WHERE id = v_id;
+    UPDATE queengate.api_keys SET (rotated_from, limited_as, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_bytes_per_sec, bytes_burst)
+        = (p_key, coalesce(v_old.limited_as, p_key), v_old.max_req_per_sec, v_old.req_burst, v_old.max_msgs_per_sec, v_old.msgs_burst,
+            v_old.max_bytes_per_sec, v_old.bytes_burst) WHERE id = v_id;
     UPDATE queengate.api_keys SET expires_at = least(expires_at, now() + p_overlap) WHERE id = p_key;
     PERFORM queengate.audit((queengate.cluster(p_cluster)).tenant_id, p_cluster, 'api_key_rotated', p_key::text,
         jsonb_build_object('public_id', v_old.public_id, 'twin', v_id, 'twin_public_id', p_public_id, 'overlap', p_overlap));

@@ -39,6 +39,7 @@ type scenario struct {
 	Latency     time.Duration // of the network, each way
 	Window      int           // the bytes that the gateway's socket holds
 	MessageRate float64
+	ByteRate    float64       // if set, it replaces the message rate
 	Debt        int           // records that another producer has sent just before
 	RaiseAfter  time.Duration // when the plan's rates are lifted; zero for never
 	Flooded     bool          // the cluster's budget of refusals is used up
@@ -77,8 +78,12 @@ func (s scenario) run(t *testing.T) (m *model) {
 		m.cluster = &plans.Cluster{ID: uuid.New(), Status: plans.Active, Limits: plans.Limits{
 			RequestsPerSecond: new(60.0), RequestsBurst: new(120.0), MessagesPerSecond: new(max(s.MessageRate, 20)), MessagesBurst: new(100.0),
 		}}
+		if l := &m.cluster.Limits; s.ByteRate > 0 {
+			l.MessagesPerSecond, l.BytesPerSecond, l.BytesBurst = nil, &s.ByteRate, new(5*s.ByteRate)
+		}
 		if s.Debt > 0 {
-			_, _, _ = m.limiter.Admit(m.cluster, &quota.Request{Cost: wire.CostMessages, Messages: s.Debt, Overdraft: true}, time.Now())
+			debt := quota.Request{Cost: wire.CostMessages, Messages: s.Debt, PayloadBytes: 100 * int64(s.Debt), Overdraft: true}
+			_, _, _ = m.limiter.Admit(m.cluster, &debt, time.Now())
 		}
 		if s.RaiseAfter > 0 {
 			m.after(s.RaiseAfter, func() { m.cluster = &plans.Cluster{ID: m.cluster.ID, Status: plans.Active} })

@@ -32,6 +32,7 @@ func TestRatesNeverReorderKafkaPython(t *testing.T) {
 			Debt:        rapid.SampledFrom([]int{0, 1000, 11_000, 16_000}).Draw(rt, "debt"),
 			RaiseAfter:  millis(rt, "raise", 50, 1000, 6000, 40_000),
 			Flooded:     rapid.Bool().Draw(rt, "flooded"),
+			ByteRate:    rapid.SampledFrom([]float64{0, 2000}).Draw(rt, "byte rate"),
 		}
 		if s.Timeout < 5*time.Second {
 			s.RaiseAfter = min(s.RaiseAfter, 3*time.Second) // ten retries a second are costly to simulate
@@ -41,18 +42,26 @@ func TestRatesNeverReorderKafkaPython(t *testing.T) {
 			rt.Fatalf("stored %v, confirmed %v, %d timeouts", m.stored, m.confirmed, m.timeouts)
 		}
 		withinOverdraft := s.Debt <= 1000
+		if s.ByteRate > 0 {
+			storedBytes := 100 * s.Debt
+			for _, records := range s.Batches {
+				storedBytes += records * (s.RecordBytes + 60) // the stored form of a record adds less than 60 bytes
+			}
+			withinOverdraft = storedBytes <= 1<<20+60*int(s.ByteRate)
+		}
 		if len(m.failed) > 0 && (withinOverdraft || s.MaxInFlight == 1) {
 			rt.Fatalf("the batches %v have failed", m.failed)
 		}
 	})
 }
 
-// Without waits, the first two producers would use up the overdraft of records, and the third that of 3,600 requests.
+// Without waits, these producers would use up the overdraft of records, of bytes or of 3,600 requests.
 func TestKafkaPythonIsSlowedToThePlan(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]scenario{
 		"full batches":   {Batches: slices.Repeat([]int{200}, 100), MessageRate: 100},
 		"slow batches":   {Batches: slices.Repeat([]int{90}, 500)}, // five of them take 22 of its 30 seconds
+		"the byte rate":  {Batches: slices.Repeat([]int{500}, 200), ByteRate: 10_000},
 		"single records": {Batches: slices.Repeat([]int{1}, 4000), MessageRate: 1000},
 	} {
 		s.Timeout, s.MaxInFlight, s.RecordBytes, s.Window = 30*time.Second, 5, 5, 64<<10
@@ -119,7 +128,7 @@ func TestKafkaPythonIsRecognizedWithAnyClientID(t *testing.T) {
 func TestAnOvertakenRetryOfKafkaPythonFailsForGood(t *testing.T) {
 	t.Parallel()
 	older, newer := produceFrame(batchOf(-1, 0, 1, records("1"))), produceFrame(batchOf(-1, 0, 1, records("2")))
-	for _, rate := range []string{plans.LimitMessages, plans.LimitKeyMessages, plans.LimitRequests} {
+	for _, rate := range []string{plans.LimitMessages, plans.LimitKeyMessages, plans.LimitBytes, plans.LimitKeyBytes, plans.LimitRequests} {
 		s := newScripted(&wire.Error{Code: wire.RateLimited, Limit: &wire.Limit{Name: rate}})
 		var got []error
 		for _, response := range s.serve(t, pythonLogin("billing"), older, older, newer, newer, older)[2:] {

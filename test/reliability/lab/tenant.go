@@ -61,7 +61,7 @@ func overrides(l *hist.Limits) map[string]any {
 	m := map[string]any{
 		"max_req_per_sec": nil, "req_burst": nil, "max_msgs_per_sec": nil, "msgs_burst": nil, "max_queues": nil,
 		"max_partitions_per_queue": nil, "max_parked_pops": nil, "max_retained_bytes": nil, "max_consumer_groups": nil, "monthly_msgs_quota": nil,
-		"kv_writes_per_sec": nil, "kv_writes_burst": nil,
+		"kv_writes_per_sec": nil, "kv_writes_burst": nil, "max_bytes_per_sec": nil,
 	}
 	for name, v := range map[string]float64{
 		"max_req_per_sec": l.RequestRate, "req_burst": l.RequestBurst, "max_msgs_per_sec": l.MessageRate, "msgs_burst": l.MessageBurst,

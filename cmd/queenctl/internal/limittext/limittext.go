@@ -5,6 +5,7 @@ package limittext
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,13 +19,20 @@ const maxLimit = 1e15 // exact in a float64
 // DefaultRetention is a setting that stands among the limits.
 const DefaultRetention = "default_completed_retention_seconds"
 
-// limitUnit returns the parser and the formatter of a limit that is a whole number; both are nil for a rate.
+func isRate(name string) bool {
+	return strings.HasSuffix(name, "_per_sec") || strings.HasSuffix(name, "_burst")
+}
+
+// IsSize reports whether a limit, a rate or a burst counts bytes.
+func IsSize(name string) bool { return strings.Contains(name, "bytes") }
+
+// limitUnit returns the parser and the formatter of a limit's whole values; both are nil for a rate without a unit.
 func limitUnit(name string) (read func(string) (int64, error), write func(int64) string) {
 	switch {
-	case strings.HasSuffix(name, "_per_sec"), strings.HasSuffix(name, "_burst"):
-		return nil, nil
-	case strings.HasSuffix(name, "_bytes"):
+	case IsSize(name):
 		return parse.Bytes, parse.FormatBytes
+	case isRate(name):
+		return nil, nil
 	case strings.HasSuffix(name, "_seconds"), strings.HasSuffix(name, "_s"):
 		return parse.Seconds, parse.FormatSeconds
 	case strings.HasSuffix(name, "_ms"):
@@ -50,15 +58,7 @@ func Parse(name, text string) (*float64, error) {
 	if strings.EqualFold(text, unsetWord(name)) || strings.EqualFold(text, "null") || text == "~" {
 		return nil, nil
 	}
-	var value float64
-	var err error
-	if read, _ := limitUnit(name); read != nil {
-		var n int64
-		n, err = read(text)
-		value = float64(n)
-	} else {
-		value, err = parse.Rate(text)
-	}
+	value, err := parseNumber(name, text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w; to unset the limit, write %q", name, err, unsetWord(name))
 	}
@@ -68,12 +68,25 @@ func Parse(name, text string) (*float64, error) {
 	return &value, nil
 }
 
+// parseNumber reads a value that is set.
+func parseNumber(name, text string) (float64, error) {
+	read, _ := limitUnit(name)
+	if isRate(name) {
+		if rate, err := parse.Rate(text); err == nil || read == nil {
+			return rate, err
+		}
+		text = strings.TrimSuffix(text, "/s")
+	}
+	n, err := read(text)
+	return float64(n), err
+}
+
 // Format is the inverse of Parse.
 func Format(name string, value *float64) string {
 	if value == nil {
 		return unsetWord(name)
 	}
-	if _, write := limitUnit(name); write != nil {
+	if _, write := limitUnit(name); write != nil && *value == math.Trunc(*value) {
 		return write(int64(*value))
 	}
 	return parse.FormatRate(*value)

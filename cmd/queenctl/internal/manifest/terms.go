@@ -100,10 +100,15 @@ func combinedLimits(plan planSpec, overrides wire.Limits) wire.Limits {
 	} else if burst == nil {
 		burst = new(max(1, 2**rate))
 	}
-	for size, most := range map[string]*float64{"max_batch_items": burst, "max_payload_bytes": limits["max_body_bytes"]} {
+	shrink := func(size string, most *float64) {
 		if overrides[size] == nil && limits[size] != nil && most != nil {
 			limits[size] = new(min(*limits[size], float64(int64(*most))))
 		}
+	}
+	shrink("max_batch_items", burst)
+	shrink("max_payload_bytes", limits["max_body_bytes"])
+	if rate := limits["max_bytes_per_sec"]; rate != nil && *rate > 0 {
+		shrink("max_payload_bytes", limits["bytes_burst"])
 	}
 	return limits
 }

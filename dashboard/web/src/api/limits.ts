@@ -1,18 +1,20 @@
 // Names, units and notation of plan limits.
 import type { AmountKind } from '../lib/amounts';
-import { bytes, duration } from '../lib/format';
+import { bytes, count, duration } from '../lib/format';
 import { explainInvalid } from '../lib/validation';
 import definitions from './limits.generated.json';
 
 interface Kind {
   format: (n: number) => string;
   typed: AmountKind;
+  /** The kind of a rate's burst. */
+  burst?: Kind;
 }
 
 const number = (n: number) => n.toLocaleString('en', { maximumSignificantDigits: 16 });
 const amount: Kind = { format: number, typed: 'count' };
-const rate: Kind = { format: (n) => `${number(n)}/s`, typed: 'rate' };
-const burst: Kind = { ...rate, format: number };
+const rateOf = (burst: Kind): Kind => ({ ...burst, burst, format: (n) => `${burst.format(n)}/s` });
+const rate = rateOf({ format: number, typed: 'rate' });
 const size: Kind = { format: bytes, typed: 'bytes' };
 const time: Kind = { format: duration, typed: 'seconds' };
 
@@ -52,18 +54,20 @@ export interface Level {
 
 const kinds: Partial<Record<string, Kind>> = {
   bytes: size,
+  bytes_per_second: rateOf({ format: bytes, typed: 'byteRate' }),
   seconds: time,
   milliseconds: { format: (n) => `${number(n)} ms`, typed: 'milliseconds' },
 };
 
 /** The server's table of limits, with a row of its own for each burst. */
 export const allLimits = definitions.flatMap((d): Limit[] => {
-  const limit = { ...d, kind: d.unit.endsWith('_per_second') ? rate : (kinds[d.unit] ?? amount) };
-  if (!d.burst) return [limit];
+  const limit = { ...d, kind: kinds[d.unit] ?? (d.unit.endsWith('_per_second') ? rate : amount) };
+  const kind = limit.kind.burst;
+  if (!d.burst || !kind) return [limit];
   const label = d.label.replace(/rate$/, 'burst');
   const { feature, key } = d;
-  const unset = 'Twice the rate';
-  return [limit, { field: d.burst, label, about: 'Allowed at once', kind: burst, unset, feature, key }];
+  const unset = d.name === 'bytes' ? 'Twice the rate, or one payload' : 'Twice the rate';
+  return [limit, { field: d.burst, label, about: 'Allowed at once', kind, unset, feature, key }];
 });
 
 /** Leaves out the limits whose value each key sets. Plans and clusters set only their mode. */
@@ -71,7 +75,7 @@ export const planLimits = allLimits.filter((l) => l.field);
 
 function groupOf({ name = '', feature, kind }: Limit) {
   if (feature) return feature === 'kv' ? 'Key-value store' : 'Other features';
-  if (kind.typed === 'rate' || kind.typed === 'milliseconds') return 'Rates';
+  if (['rate', 'byteRate', 'milliseconds'].includes(kind.typed)) return 'Rates';
   return ['payload', 'batch', 'body'].includes(name) ? 'Request sizes' : 'Capacity';
 }
 
@@ -86,6 +90,11 @@ export const keyLimits = planLimits.filter((l) => l.key);
 
 export const limitOf = ({ name }: Pick<Level, 'name'>): Limit =>
   allLimits.find((l) => l.name === name) ?? { field: '', label: name, about: '', kind: amount };
+
+export const countsBytes = (level: Pick<Level, 'name'>) => limitOf(level).kind.typed === 'byteRate';
+
+/** Writes a rate's burst, or what a request takes of it. */
+export const showBurst = (level: Pick<Level, 'name'>, n: number) => (countsBytes(level) ? bytes(n) : count(n));
 
 export function showLimit(limit: Limit, value: number | null | undefined): string {
   if (typeof value !== 'number') return limit.unset ?? 'Unlimited';

@@ -1,6 +1,6 @@
 // The kinds of number that a form can ask for.
 import { bytes, plural, type Units } from './format';
-import { parseBytes, parseCount, parseMilliseconds, parseRate, parseSeconds, rateText } from './parse';
+import { parseByteRate, parseBytes, parseCount, parseMilliseconds, parseRate, parseSeconds, rateText } from './parse';
 
 interface Amount {
   /** Throws if the text is not understood. */
@@ -44,6 +44,8 @@ function duration(parse: Amount['parse'], ms: number): Amount {
 
 const sizeUnits = { B: 1, kB: 1e3, KiB: 2 ** 10, MB: 1e6, MiB: 2 ** 20, GB: 1e9, GiB: 2 ** 30, TB: 1e12, TiB: 2 ** 40 };
 
+const describeBytes = (n: number) => plural(n, 'byte') + (n < 1024 ? '' : ` (${bytes(n)})`);
+
 export const amounts = {
   count: { parse: parseCount, text: String, describe: number },
   signed: {
@@ -53,11 +55,8 @@ export const amounts = {
   },
   /** A number that may have a fraction. */
   rate: { parse: parseRate, text: rateText, describe: number },
-  bytes: {
-    parse: parseBytes,
-    text: exact(sizeUnits),
-    describe: (n) => plural(n, 'byte') + (n < 1024 ? '' : ` (${bytes(n)})`),
-  },
+  bytes: { parse: parseBytes, text: exact(sizeUnits), describe: describeBytes },
+  byteRate: { parse: parseByteRate, text: (n) => (n % 1 ? rateText(n) : exact(sizeUnits)(n)), describe: describeBytes },
   seconds: duration(parseSeconds, 1000),
   milliseconds: duration(parseMilliseconds, 1),
 } satisfies Record<string, Amount>;

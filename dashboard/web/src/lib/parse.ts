@@ -162,3 +162,12 @@ export function parseBytes(text: string): number {
   const [n, d] = total;
   return whole(text, hasUnit && n > d ? [(2n * n + d) / (2n * d), 1n] : total, ' of bytes');
 }
+
+/** Reads bytes per second, such as "10 MiB/s". A number without a unit may have a fraction. */
+export function parseByteRate(text: string): number {
+  try {
+    return parseRate(text);
+  } catch {
+    return parseBytes(text.trim().replace(/\/s$/, ''));
+  }
+}

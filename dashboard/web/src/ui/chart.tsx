@@ -57,6 +57,7 @@ const units = {
   count: { value: count, tick: compact, axis: { size: 44 } },
   rate: { value: (n: number) => `${n < 1 ? compact(n) : count(n)}/s`, tick: compact, axis: { size: 44 } },
   bytes: { value: bytes, tick: bytes, axis: { size: 64, incrs: binarySteps } },
+  byteRate: { value: (n: number) => `${bytes(n)}/s`, tick: bytes, axis: { size: 64, incrs: binarySteps } },
 };
 
 /** Paints with one color above a value, and with another below it. */

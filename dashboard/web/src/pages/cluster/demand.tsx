@@ -1,9 +1,8 @@
 // The chart of what a cluster has asked of one limit.
 import type { EffectiveLimits } from '../../api/control';
 import { windows, type Demand, type Window } from '../../api/demand';
-import { limitOf, type Level } from '../../api/limits';
+import { countsBytes, limitOf, showBurst, type Level } from '../../api/limits';
 import type { Query } from '../../api/query';
-import { count } from '../../lib/format';
 import { Chart } from '../../ui/chart';
 import { Loaded } from '../../ui/feedback';
 import { Segmented } from '../../ui/layout';
@@ -60,7 +59,7 @@ export function DemandChart({ level, effective, window, query }: Props) {
           </h3>
           <small>
             {isStorage ? `The highest sample of each ${windows[window].usageGroup}.` : whatCounts(level, effective)}
-            {!!level.burst && ` The burst of ${count(level.burst)} lets short peaks pass.`}
+            {!!level.burst && ` The burst of ${showBurst(level, level.burst)} lets short peaks pass.`}
           </small>
         </div>
         <Segmented param="window" value={window} options={{ '1h': '1 h', '24h': '24 h' }} />
@@ -75,7 +74,7 @@ export function DemandChart({ level, effective, window, query }: Props) {
               samples={demand.samples}
               minutes={windows[window].minutes}
               limit={lineOf(level)}
-              unit={burst ? 'rate' : isStorage ? 'bytes' : 'count'}
+              unit={countsBytes(level) ? 'byteRate' : burst ? 'rate' : isStorage ? 'bytes' : 'count'}
             />
             <small>{summarize(level, demand)}</small>
           </>
@@ -95,7 +94,7 @@ export function SuggestedLimit({ level, demand }: { level: Level; demand?: Deman
     <div class="suggestion">
       <strong>
         Suggested: {limitOf(level).kind.format(suggested.rate)}
-        {!!suggested.burst && `, burst ${count(suggested.burst)}`}
+        {!!suggested.burst && `, burst ${showBurst(level, suggested.burst)}`}
       </strong>
       <small>
         {level.name === 'delivery'

@@ -4,7 +4,16 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { admin, type EffectiveLimits } from '../../api/control';
 import { hasHistory, useDemand, type Demand, type LimitRoutes } from '../../api/demand';
-import { allLimits, limitOf, nearlyFull, refusedRecently, showLimit, usedShare, type Level } from '../../api/limits';
+import {
+  allLimits,
+  limitOf,
+  nearlyFull,
+  refusedRecently,
+  showBurst,
+  showLimit,
+  usedShare,
+  type Level,
+} from '../../api/limits';
 import { live, useQuery, type Query } from '../../api/query';
 import { onOperatorPage, session } from '../../api/session';
 import { ago, count, duration } from '../../lib/format';
@@ -208,9 +217,9 @@ function Allowed({ level, effective }: { level: Level; effective: EffectiveLimit
       <strong>{showLimit(limit, level.limit)}</strong> {overridden && <Badge tone="info">Override</Badge>}
       {!!burst &&
         (burst < (level.limit ?? 0) ? (
-          <Badge tone="warn">Only {count(burst)} at once</Badge>
+          <Badge tone="warn">Only {showBurst(level, burst)} at once</Badge>
         ) : (
-          <small>Burst {count(burst)}</small>
+          <small>Burst {showBurst(level, burst)}</small>
         ))}
       {limit.field in effective.overrides && (
         <small>Plan: {showLimit(limit, effective.plan_limits[limit.field])}</small>

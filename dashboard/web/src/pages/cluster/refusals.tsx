@@ -1,6 +1,6 @@
 import { ShieldCheck } from 'lucide-preact';
 import { admin } from '../../api/control';
-import { allLimits, limitOf } from '../../api/limits';
+import { allLimits, limitOf, showBurst } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
 import { count, duration, sentence } from '../../lib/format';
 import { here, setParams, useParams, withQuery } from '../../lib/router';
@@ -134,7 +134,7 @@ export function Refusals({ url, global }: { url: string; global?: boolean }) {
 function limitFacts(limit: NonNullable<Refusal['limit']>, code: string): Record<string, string> {
   const label = labelOf(limit, code);
   if (code === 'batch_exceeds_burst')
-    return { Limit: `${label}: ${count(limit.limit)}`, 'Size of the request': count(limit.used) };
+    return { Limit: `${label}: ${showBurst(limit, limit.limit)}`, 'Size of the request': showBurst(limit, limit.used) };
   const { format } = limitOf(limit).kind;
   const allowed = `${label}: ${format(limit.limit)}`;
   if (limit.unit.endsWith('_per_second') && limit.reset_s)

@@ -1,7 +1,7 @@
 // The notices above a cluster's limits: what is refused now, and what to do about it.
 import type { EffectiveLimits, List } from '../../api/control';
 import type { LimitRoutes } from '../../api/demand';
-import { limitOf, refusedRecently, type Level } from '../../api/limits';
+import { limitOf, refusedRecently, showBurst, type Level } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
 import { ago, bytes, count, plural, sentence } from '../../lib/format';
 import { here, withQuery } from '../../lib/router';
@@ -106,7 +106,7 @@ function LimitNotice({ level, full, routes }: { level: Level; full?: string; rou
             : `${label} limit: a request was last refused ${ago(level.last_refused_at ?? '')}.`}
       </strong>{' '}
       {oversized
-        ? `A batch is larger than the burst. Send at most ${count(level.burst ?? 0)} at once.`
+        ? `A batch is larger than the burst. Send at most ${showBurst(level, level.burst ?? 0)} at once.`
         : adviceFor(level)}{' '}
       <LimitLink name={name} text="Show the limit" />
     </Notice>
