@@ -55,6 +55,15 @@ type Cluster struct {
 	Limits       Limits
 	Features     map[string]bool
 	CORSOrigins  []string // browser origins that may call it; "*" is any
+
+	// StorageBlockLimit is the storage limit that the cluster has reached. It is nil once the usage has fallen to 90% of it.
+	StorageBlockLimit *int64
+}
+
+// StorageBlocked reports whether the last saved measurement has left pushes blocked. A change of the limit ends the block.
+func (c *Cluster) StorageBlocked() bool {
+	limit := c.Limits.MaxRetainedBytes
+	return limit != nil && c.StorageBlockLimit != nil && *c.StorageBlockLimit == *limit
 }
 
 // Scope is what an API key may do. It omits audit, audit:tenant, usage and billing, which the console API reads from the database.

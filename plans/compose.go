@@ -172,7 +172,7 @@ func (c *catalogue) cluster(id uuid.UUID) *Cluster {
 	return &Cluster{
 		ID: id, Slug: row.slug, TenantID: row.tenant, Tenant: tenant.slug, BrokerTenant: row.brokerTenant,
 		Cell: row.cell, Spread: row.spread, PlanCode: row.plan, Status: max(row.status, tenant.status),
-		Limits: limits, Features: plan.Features, CORSOrigins: row.corsOrigins,
+		Limits: limits, Features: plan.Features, CORSOrigins: row.corsOrigins, StorageBlockLimit: row.storageBlock,
 	}
 }
 

@@ -48,6 +48,7 @@ type clusterRow struct {
 	overrides    Overrides
 	policies     policies
 	modes        map[string]Mode
+	storageBlock *int64
 }
 
 type keyRow struct {
@@ -112,7 +113,7 @@ const (
 	sqlTenants  = `SELECT id, slug, status, time_zone, delete_at FROM queengate.tenants`
 	sqlCells    = `SELECT slug, base_url, status FROM queengate.cells`
 	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
-	unbounded_retention, monthly_basis, modes, cors_origins, delete_at
+	unbounded_retention, monthly_basis, modes, cors_origins, delete_at, storage_block_limit
 	FROM queengate.clusters`
 	sqlOperators = `SELECT id FROM (SELECT id FROM queengate.users WHERE is_operator) AS operators`
 	sqlRoles     = `SELECT user_id, cluster_id, role FROM queengate.cluster_roles`
@@ -263,7 +264,7 @@ func (c *catalogue) scanCluster(rows pgx.Rows) error {
 	var unbounded, basis *string
 	var deleteAt *time.Time
 	err := rows.Scan(&id, &r.slug, &r.tenant, &r.brokerTenant, &r.cell, &r.spread, &r.plan, &status, &overrides,
-		&unbounded, &basis, &modes, &r.corsOrigins, &deleteAt)
+		&unbounded, &basis, &modes, &r.corsOrigins, &deleteAt, &r.storageBlock)
 	if err != nil {
 		return err
 	}

@@ -83,8 +83,8 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, quotaReq *quota
 	return e
 }
 
-// tryAdmit passes the whole cost to the limiter, without waiting. A request that may create queues or partitions first loads the
-// cluster's counts. A refusal for a count or for storage is retried once with fresh figures, because other gateways delete
+// tryAdmit passes the whole cost to the limiter, without waiting. A request that may create names or store bytes first loads the
+// cluster's usage. A refusal for a count or for storage is retried once with fresh figures, because other gateways delete
 // too and retained bytes are an estimate.
 func (g *Gateway) tryAdmit(ex *exchange, quotaReq *quota.Request) (*quota.Admission, quota.Report, *wire.Error) {
 	scopedRead := ex.hasScopedToken() && ex.onlyReads()
@@ -96,7 +96,7 @@ func (g *Gateway) tryAdmit(ex *exchange, quotaReq *quota.Request) (*quota.Admiss
 	ctx := context.Background() // the limiter sets its own timeouts
 	span := ex.span.Child(spanAdmission, tracing.Internal)
 	mayCreate := len(quotaReq.Pairs) > 0
-	if mayCreate {
+	if mayCreate || quotaReq.PayloadBytes > 0 && !quotaReq.Transient {
 		if err := g.limiter.EnsureLoaded(ctx, ex.cluster); err != nil {
 			g.log.Debug("cannot load queue and partition counts", "cluster", ex.cluster.Slug, "err", err)
 		}

@@ -75,9 +75,7 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	if old != nil && !same(old.MonthlyMessages, l.MonthlyMessages) {
 		acc.month.Warned = 0
 	}
-	if old == nil || !same(old.MaxRetainedBytes, l.MaxRetainedBytes) {
-		acc.storage.UpdateBlock(l.MaxRetainedBytes, true)
-	}
+	acc.storage.UpdateBlock(l.MaxRetainedBytes, false)
 }
 
 // rates yields every rate of the cluster, with a nil key, and then every rate of each key.

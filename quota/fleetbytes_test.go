@@ -54,12 +54,12 @@ func TestBytesInFlightCountForTheFleet(t *testing.T) {
 		o.measure(0)
 		var open []*Admission
 		for _, g := range o.limiters {
-			if a, _, err := g.Admit(o.cluster, bytesOf(60), o.now); err == nil {
+			if a, _, err := g.Admit(o.cluster, bytesOf(55), o.now); err == nil {
 				open = append(open, a)
 			}
 		}
 		if want := min(2, len(o.limiters)); len(open) != want {
-			t.Fatalf("%d requests of 60 bytes are in flight under a cap of 100, want %d", len(open), want)
+			t.Fatalf("%d requests of 55 bytes are in flight under a cap of 100, want %d", len(open), want)
 		}
 		last := o.limiters[len(o.limiters)-1]
 		for i, a := range open {
@@ -101,30 +101,50 @@ func TestAFleetsBlockEndsAt90Percent(t *testing.T) {
 // keeps what was stored since; that its figure is the same as the last one's changes nothing.
 func TestMeasurementIncludesEarlierPushes(t *testing.T) {
 	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
-		o.measure(500)
+		o.measure(900)
 		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
 		o.now = o.now.Add(time.Second)
-		if !o.offer(last, 1, 480) {
-			t.Fatal("refused at 500 of 1000")
+		if !o.offer(last, 1, 80) {
+			t.Fatal("refused at 900 of 1000")
 		}
 		o.now = o.now.Add(time.Second) // nobody has tended: last has not told of it yet
-		o.measure(500)                 // as much has expired
-		if !o.offer(g, 1, 480) {
-			t.Fatal("refused at 500 of 1000 by what the measure had seen")
+		o.measure(900)                 // as much has expired
+		if !o.offer(g, 1, 80) {
+			t.Fatal("refused at 900 of 1000 by what the measure had seen")
 		}
 		o.pass(time.Second) // by now it has told, with when that was
 		if !o.offer(g, 1, 10) {
 			t.Fatal("refused at 980 of 1000: what came late counts beside the measure that had seen it")
 		}
 		o.pass(time.Second)
-		o.measure(500)
+		o.measure(900)
 		o.now = o.now.Add(time.Second)
-		if !o.offer(last, 1, 500) {
-			t.Fatal("refused at 500 of 1000")
+		if !o.offer(last, 1, 100) {
+			t.Fatal("refused at 900 of 1000")
 		}
 		refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		g.Measured(o.cluster, Usage{RetainedBytes: 0, Since: o.now.Add(-time.Minute)}) // of a slow broker
 		refused(t, g, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+	}, 1, 3)
+}
+
+// A 403 is final, so a large push must not count both as another gateway's reservation and in the next measurement.
+func TestALargePushIsNotCountedTwice(t *testing.T) {
+	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
+		o.measure(0)
+		g, last := o.limiters[0], o.limiters[len(o.limiters)-1]
+		o.now = o.now.Add(time.Second)
+		if !o.offer(last, 1, 480) {
+			t.Fatal("refused in an empty cluster")
+		}
+		if last.fleet() != nil {
+			heard(last)
+		}
+		o.now = o.now.Add(50 * time.Millisecond)
+		o.measure(480)
+		if !o.offer(g, 1, 480) {
+			t.Fatal("refused at 480 of 1000")
+		}
 	}, 1, 3)
 }
 

@@ -145,8 +145,8 @@ func TestHugeBatchNeedsRoomInStorage(t *testing.T) {
 		if err := g.EnsureLoaded(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
-		_ = refused(t, g, c, overdraft(1001), start, wire.StorageQuotaExceeded, plans.LimitStorage) // of three bytes each
-		admit(t, g, c, overdraft(1000), start)
+		_ = refused(t, g, c, overdraft(1101), start, wire.StorageQuotaExceeded, plans.LimitStorage) // of three bytes each
+		admit(t, g, c, overdraft(1100), start)
 	})
 }
 

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,16 +26,47 @@ func TestRetainedBytes(t *testing.T) {
 		g.Settle(admit(t, g, c, bytesOf(n), now), Outcome{Stored: true, StoredBytes: n}, now)
 	}
 	tests := map[string]func(t *testing.T, g ledgerUnderTest, c *plans.Cluster){
-		"one batch may cross the cap and no second": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+		"one batch may cross the cap by a tenth, and no second": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
 			store(t, g, c, 99, start)
-			crossing := admit(t, g, c, bytesOf(5000), start)
+			err := refused(t, g, c, bytesOf(12), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			if want := "retains 99 of 100 bytes; the request has 12 bytes, and at most 11 fit"; !strings.Contains(err.Detail, want) {
+				t.Fatalf("%q lacks %q", err.Detail, want)
+			}
+			crossing := admit(t, g, c, bytesOf(11), start)
 			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
-			g.Settle(crossing, Outcome{Stored: true, StoredBytes: 5000}, start)
+			g.Settle(crossing, Outcome{Stored: true, StoredBytes: 11}, start)
 			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+		},
+		"a request that is too large for an empty cluster blocks no other": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+			g.Measured(c, Usage{ComputedAt: start})
+			refused(t, g, c, bytesOf(111), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			admit(t, g, c, bytesOf(60), start)
+			refused(t, g, c, bytesOf(51), start, wire.StorageQuotaExceeded, plans.LimitStorage) // beside the one in flight
+			admit(t, g, c, bytesOf(50), start)
+		},
+		"a saved block holds in a new gateway until 90 percent": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+			c.StorageBlockLimit = new(int64(100))
+			g.Measured(c, Usage{RetainedBytes: 91, ComputedAt: start})
+			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			c = edited(c, retained(100)) // a new snapshot
+			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			g.Measured(c, Usage{RetainedBytes: 90, ComputedAt: after(time.Second)})
+			store(t, g, c, 1, after(time.Second))
+		},
+		"a new gateway does not block a cluster that is only nearly full": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+			g.Measured(c, Usage{RetainedBytes: 99, ComputedAt: start})
+			store(t, g, c, 1, start)
+		},
+		"a saved block ends with a bigger plan, also if a measurement comes first": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+			c.StorageBlockLimit = new(int64(100))
+			g.Measured(c, Usage{RetainedBytes: 100, ComputedAt: start})
+			c = edited(c, retained(105))
+			g.Measured(c, Usage{RetainedBytes: 100, ComputedAt: after(time.Second)})
+			store(t, g, c, 1, after(time.Second))
 		},
 		"a push in flight that fails leaves no block": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
 			store(t, g, c, 95, start)
-			failing := admit(t, g, c, bytesOf(50), start)
+			failing := admit(t, g, c, bytesOf(15), start)
 			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
 			g.Refund(failing, start)
 			store(t, g, c, 1, start)

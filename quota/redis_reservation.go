@@ -147,6 +147,8 @@ func (f *fleet) mirrorQuotas(l *ledger, call *scriptCall) {
 		if s.storage.lost = !r.Known; r.Known {
 			storage.Others, storage.Blocked = r.Taken, r.Blocked
 			f.limiter.logStorageBlock(storage, wasBlocked, l.cluster)
+		} else if r.Over { // the refusal says how much fits
+			storage.Others = max(storage.Others, r.Taken)
 		}
 	}
 	if r := &call.reply.Month; call.Month.Limited() && call.monthOf == acc.month.Month {

@@ -166,7 +166,7 @@ func TestARefusalWithoutRedisNamesTheShare(t *testing.T) {
 	}{
 		"this gateway's share of the cluster's message rate of 5 per second (burst 50) is used up": {messageRate(5, 50), push(20)},
 		"this gateway's 1 of the plan's 2 long-poll slots are taken":                               {pollLimit(2), waitingPop(start)},
-		"60 of 100 bytes are used, and this gateway's share of the remainder is too small":         {retained(100), bytesOf(60)},
+		"50 of 100 bytes are used, and this gateway's share of the remainder is too small":         {retained(100), bytesOf(50)},
 	} {
 		g, c := twoGateways(t, true)[0], clusterWith(test.plan)
 		timeOut(g)

@@ -233,7 +233,8 @@ func (g *gateway) newProxy() error {
 	}
 	g.proxy, err = proxy.New(proxy.Options{
 		Config: cfg, Log: o.log, Cache: g.cache, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,
-		Fleet: fleet, Peers: store, MonthStore: store, UnsavedFile: unsavedUsage, Lineage: g.lineage.Claim, Database: g.databases.ID,
+		Fleet: fleet, Peers: store, MonthStore: store, BlockStore: store, UnsavedFile: unsavedUsage,
+		Lineage: g.lineage.Claim, Database: g.databases.ID,
 	})
 	if err != nil {
 		return usageError{err}

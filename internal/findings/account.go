@@ -56,8 +56,9 @@ var quotas = map[string]struct {
 	"month":   {"the monthly quota is used up", "The monthly quota no longer refuses pushes", 100},
 }
 
-// OfLimit compares the usage of a limit with its amount. advice is the sentence that the limit's refusals give.
-func OfLimit(name, label, advice string, used, amount int64, enforced bool) (all []Finding) {
+// OfLimit compares the usage of a limit with its amount. advice is the sentence that the limit's refusals give. blocked says that the
+// usage has reached the amount earlier, and that pushes have not resumed since.
+func OfLimit(name, label, advice string, used, amount int64, enforced, blocked bool) (all []Finding) {
 	var remedy string
 	if amount > 0 && (name == "storage" || name == "partitions") { // finished work fills these, so the remedy is not obvious
 		remedy = "; " + strings.ToLower(advice[:1]) + strings.TrimSuffix(advice[1:], ".")
@@ -67,8 +68,8 @@ func OfLimit(name, label, advice string, used, amount int64, enforced bool) (all
 	aboveResume := float64(used)*100 > float64(amount)*float64(quota.resumePercent)
 	if isQuota && enforced && (used >= amount || aboveResume) {
 		all = append(all, Finding{
-			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: page, limit: name, blocks: true, Fading: used < amount,
-			Text: "Pushes are refused: " + quota.full + remedy, Ended: quota.free, Quota: amount,
+			ID: ID(Limit, name, "full"), Kind: Limit, Severity: Critical, Page: page, limit: name, blocks: true,
+			Text: "Pushes are refused: " + quota.full + remedy, Ended: quota.free, Quota: amount, Fading: used < amount && !blocked,
 		})
 	}
 	if amount > 0 && used*100 >= amount*stillFull {

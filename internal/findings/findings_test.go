@@ -111,7 +111,7 @@ func TestCardShowsOneLinePerLimitAndABlockedClusterFirst(t *testing.T) {
 		all = append(all, OfRefusals(name, name, int64(9-i), false, time.Now()))
 	}
 	for name, used := range map[string]int64{"storage": 100, "queues": 100, "fading": 77, "a": 81, "b": 82, "c": 83, "d": 84} {
-		all = append(all, OfLimit(name, name, "Delete messages.", used, 100, true)...)
+		all = append(all, OfLimit(name, name, "Delete messages.", used, 100, true, false)...)
 	}
 	want := []string{
 		"critical: Pushes are refused: the storage quota is full, and they resume at 90% of it; delete messages -> limits?limit=storage",

@@ -220,6 +220,7 @@ CREATE TABLE queengate.clusters (
     status_reason text,
     delete_at timestamp with time zone,
     released_at timestamp with time zone,
+    storage_block_limit bigint,
     UNIQUE (broker_tenant_uuid),
     UNIQUE (slug),
     UNIQUE (tenant_id, id),

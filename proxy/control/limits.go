@@ -70,8 +70,8 @@ func readUsage(c *call) (u usage, err error) {
 		WHERE cluster_id = $1 AND month = to_date($2, 'YYYY-MM')`, c.cluster, u.month)
 	u.levels.MonthMessages = max(u.levels.MonthMessages, saved)
 
-	if most := limits.MaxRetainedBytes; most != nil && limits.Mode(plans.LimitStorage) == plans.Enforce &&
-		(u.levels.StorageBlocked || u.retained != nil && *u.retained >= *most) {
+	if limits.MaxRetainedBytes != nil && limits.Mode(plans.LimitStorage) == plans.Enforce &&
+		(u.levels.StorageBlocked || u.retained != nil && quota.BlocksPushes(u.cluster, *u.retained)) {
 		u.blocks = append(u.blocks, "storage")
 	}
 	if most := limits.MonthlyMessages; most != nil && limits.Mode(plans.LimitMonth) == plans.Enforce && u.levels.MonthMessages >= *most {

@@ -155,3 +155,24 @@ func TestEveryWayToCreateAGroupIsLimited(t *testing.T) {
 		t.Errorf("a parked poll reports the shadow limit %q, want groups", name)
 	}
 }
+
+func TestARequestMayEndATenthAboveTheStorageLimit(t *testing.T) {
+	t.Parallel()
+	c := shared(t).newCluster(t, `{"max_retained_bytes":204800}`)
+	app := c.asTenant(t)
+	refusal := app.want(403, "POST /api/v1/push", pushOfSize(10_000_000)).has(`{"code":"storage_quota_exceeded"}`)
+	if want := "the request has 10000000 bytes, and at most 225280 fit"; !strings.Contains(refusal.text("error"), want) {
+		t.Errorf("want %q in %s", want, refusal.body)
+	}
+	app.want(403, "POST /api/v1/push", pushOfSize(225_281))
+	c.push(t, pushOfSize(225_280))
+	app.want(403, "POST /api/v1/push", pushOfSize(3))
+
+	msg := c.pop(t, "q", "wait=true").Messages[0]
+	if r := c.ack(t, []m{ackOf(msg, "dlq")}, nil); !r[0].Success {
+		t.Fatalf("ack: %+v", r[0])
+	}
+	if got := c.retained(t); got < 2*225_280 {
+		t.Errorf("the cluster retains %d bytes, want the message and its dead letter", got)
+	}
+}

@@ -97,13 +97,13 @@ func TestStreamsObeyPlanLimits(t *testing.T) {
 		{"batch", `{"max_batch_items":2}`, 413, sinkItems(3)},
 		{"payload", `{"max_payload_bytes":20}`, 413, m{"push_items": []m{{"queue": "sink", "payload": strings.Repeat("x", 30)}}}},
 		{"month", `{"monthly_msgs_quota":1}`, 403, sinkItems(3)},
-		{"storage", `{"max_retained_bytes":100}`, 403, sinkItems(50)},
-		{"storage", `{"max_retained_bytes":100}`, 403, setState(strings.Repeat("x", 200))},
+		{"storage", `{"max_retained_bytes":400}`, 403, sinkItems(50)},
+		{"storage", `{"max_retained_bytes":200}`, 403, setState(strings.Repeat("x", 200))},
 	} {
 		t.Run(tc.limit, func(t *testing.T) {
 			q := shared(t).newStreamQuery(t, tc.plan)
 			if tc.limit == "storage" {
-				q.post(200, "cycle", tc.body) // as with pushes, the request that crosses the limit is admitted
+				q.post(200, "cycle", tc.body) // as with pushes, a request may cross the limit by a tenth
 			}
 			q.post(tc.status, "cycle", tc.body).has(`{"limit":{"name":%q}}`, tc.limit)
 			q.post(200, "cycle", m{"state_ops": []m{{"type": "delete", "key": "k"}}}).has(`{"success":true}`)

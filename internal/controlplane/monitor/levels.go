@@ -77,7 +77,8 @@ func limitFindings(c *plans.Cluster, d plans.Definition, used int64) []findings.
 	if amount == nil || mode == plans.Off {
 		return nil
 	}
-	return findings.OfLimit(d.Name, d.Label, d.Advice, used, *amount, mode == plans.Enforce)
+	blocked := d.Name == plans.LimitStorage && c.StorageBlocked()
+	return findings.OfLimit(d.Name, d.Label, d.Advice, used, *amount, mode == plans.Enforce, blocked)
 }
 
 // raiseQuotaEvents raises quota.threshold_reached. It skips the levels that can neither reach a threshold nor reset one, which are nearly all.

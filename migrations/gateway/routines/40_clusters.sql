@@ -215,4 +215,12 @@ AS $$
     SELECT nullif(concat_ws(' ', CASE WHEN p_tenant.status <> 'active' THEN p_tenant.status_reason END,
         CASE WHEN p_cluster.status <> 'active' THEN p_cluster.status_reason END), '')
 $$;
+-- save_storage_block records the storage limit that blocks a cluster's pushes, or with NULL that none does. It ignores a deleted cluster.
+CREATE OR REPLACE FUNCTION queengate.save_storage_block(p_cluster uuid, p_limit bigint) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.clusters SET storage_block_limit = p_limit WHERE id = p_cluster AND storage_block_limit IS DISTINCT FROM p_limit
+$$;
+
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

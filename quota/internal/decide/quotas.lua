@@ -112,8 +112,11 @@ local function check_quota(q, quota, lacks_room)
   }
 end
 
--- check_storage returns a QuotaReply. The request that crosses the limit still passes.
-local function check_storage(q, quota) return check_quota(q, quota, q.blocked or remaining(q, quota) <= 0) end
+-- check_storage returns a QuotaReply. The request that crosses the limit passes if it ends at most a tenth above it.
+local function check_storage(q, quota)
+  local rest = remaining(q, quota)
+  return check_quota(q, quota, q.blocked or rest <= 0 or rest + floor(quota.limit / 10) < quota.amount)
+end
 
 -- check_count returns a QuotaReply for the month or for poll slots. The whole request must fit.
 local function check_count(q, quota) return check_quota(q, quota, remaining(q, quota) < quota.amount) end

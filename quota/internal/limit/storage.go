@@ -34,7 +34,9 @@ type Storage struct {
 	since    int64     // sum of Recent after the measurement
 	before   int64     // and of the rest, which reaches MeasurementLag further back
 	Reserved int64     // admitted, not yet ended
-	Blocked  bool
+
+	Blocked    bool
+	BlockLimit int64 // the cap that Blocked refers to
 
 	Mirrored     bool
 	Others       int64
@@ -88,15 +90,19 @@ func (s *Storage) Detach(now time.Time) {
 	s.Store(unreported, now, 0)
 }
 
-// UpdateBlock sets or releases the block; fresh ignores the hysteresis. nil is unlimited.
-func (s *Storage) UpdateBlock(cap *int64, fresh bool) {
-	switch {
-	case cap == nil:
+// UpdateBlock sets or releases the block under a cap, where nil is unlimited. With block it sets the block even below the cap.
+func (s *Storage) UpdateBlock(cap *int64, block bool) {
+	if cap == nil {
 		s.Blocked = false
+		return
+	}
+	edited := s.BlockLimit != *cap
+	s.BlockLimit = *cap
+	switch {
 	case s.Mirrored: // Redis decides
-	case s.measured >= *cap && !s.Computed.IsZero(): // after Detach, measured is Redis's estimate
+	case block || s.measured >= *cap && !s.Computed.IsZero(): // after Detach, measured is Redis's estimate
 		s.Blocked = true
-	case fresh || s.Settled() <= ReleaseLevel(*cap):
+	case edited || s.Settled() <= ReleaseLevel(*cap):
 		s.Blocked = false
 	}
 }

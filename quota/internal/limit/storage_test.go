@@ -41,7 +41,7 @@ func TestDegradedGatewaysThatMeasureAtDifferentTimesStayWithinTheCap(t *testing.
 func TestLosingRedisKeepsABlockButSetsNone(t *testing.T) {
 	limit, now := int64(1000), time.Now()
 	for _, blocked := range []bool{false, true} {
-		s := Storage{Mirrored: true, Others: limit, Blocked: blocked}
+		s := Storage{Mirrored: true, Others: limit, Blocked: blocked, BlockLimit: limit}
 		s.Detach(now)
 		s.UpdateBlock(&limit, false) // a push that was in flight ends
 		if !s.Full(limit, 1) {
