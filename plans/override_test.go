@@ -166,13 +166,10 @@ func TestValidate(t *testing.T) {
 		limits Limits
 		want   string // part of the error; "" for none
 	}{
-		"no limits are consistent":           {Limits{}, ""},
-		"a batch within the burst":           {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(100.0), MaxBatchItems: new(int64(100))}, ""},
-		"a batch beyond the burst":           {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(99.0), MaxBatchItems: new(int64(100))}, "want at least max_batch_items = 100"},
-		"a blocked rate has no batch to fit": {Limits{MessagesPerSecond: new(0.0), MessagesBurst: new(0.0), MaxBatchItems: new(int64(100))}, ""},
-		"a payload beyond the byte burst": {
-			Limits{BytesPerSecond: new(1.0), BytesBurst: new(99.0), MaxPayloadBytes: new(int64(100))}, "want at least max_payload_bytes = 100",
-		},
+		"no limits are consistent":              {Limits{}, ""},
+		"a batch within the burst":              {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(100.0), MaxBatchItems: new(int64(100))}, ""},
+		"a batch beyond the burst":              {Limits{MessagesPerSecond: new(20.0), MessagesBurst: new(99.0), MaxBatchItems: new(int64(100))}, "want at least max_batch_items = 100"},
+		"a blocked rate has no batch to fit":    {Limits{MessagesPerSecond: new(0.0), MessagesBurst: new(0.0), MaxBatchItems: new(int64(100))}, ""},
 		"a request burst below one":             {Limits{RequestsPerSecond: new(1.0), RequestsBurst: new(0.5)}, "req_burst = 0.5"},
 		"a message burst below one":             {Limits{MessagesPerSecond: new(1.0), MessagesBurst: new(0.5)}, "msgs_burst = 0.5"},
 		"a delivery burst below one":            {Limits{DeliveryPerSecond: new(1.0), DeliveryBurst: new(0.5)}, "delivery_burst = 0.5"},
@@ -181,6 +178,10 @@ func TestValidate(t *testing.T) {
 		"a rate that is no number":              {Limits{RequestsPerSecond: new(math.NaN())}, "max_req_per_sec = NaN"},
 		"a count below zero":                    {Limits{MaxQueues: new(int64(-1))}, "max_queues = -1"},
 		"an infinite burst is out of the range": {Limits{RequestsBurst: new(math.Inf(1))}, "req_burst = +Inf"},
+
+		"a payload beyond the byte burst": {
+			Limits{BytesPerSecond: new(1.0), BytesBurst: new(99.0), MaxPayloadBytes: new(int64(100))}, "want at least max_payload_bytes = 100",
+		},
 	} {
 		err := c.limits.Validate()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

@@ -102,3 +102,33 @@ func TestReleasedGatewayIsNotRefusedBecauseOfLeases(t *testing.T) {
 		t.Errorf("%d messages were admitted, and the next got %d; the burst is %d", admitted, r.status, burst)
 	}
 }
+
+// A released gateway knows neither the byte rate nor saved storage blocks. It must keep serving, and obey a block in Redis.
+func TestReleasedGatewayServesBesideAByteRateAndAStorageBlock(t *testing.T) {
+	rel := lastRelease(t)
+	s := stack.New(t, stack.Options{Gateways: 2, Redis: true, Env: []string{"QUEENGATE_REDIS_BUDGET=1s"}})
+	released, current := s.Gateways[0], s.Gateways[1]
+	released.Binary = rel.server()
+	db, err := pgx.Connect(t.Context(), s.DSN)
+	noError(t, err)
+	defer db.Close(t.Context())
+	const limits = `{"max_bytes_per_sec":0.001,"bytes_burst":1000,"max_retained_bytes":2000}`
+	_, err = db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, $2::jsonb)`, s.Cells[0].ClusterID, limits)
+	noError(t, err)
+	s.Start(t)
+	push := func(g *stack.Server, bytes int) reply {
+		body := fmt.Sprintf(`{"items":[{"queue":"q","payload":%q}]}`, payloadOf(bytes))
+		return plainRequest(t, "POST", "http://"+g.Addr+"/api/v1/push", "Bearer "+s.Cells[0].Key, body)
+	}
+	push(released, 1100).shows(t, http.StatusCreated)
+	push(current, 900).shows(t, http.StatusCreated)
+	push(current, 900).shows(t, http.StatusTooManyRequests, "byte rate")
+	testkit.Eventually(t, testkit.Patience, "the block to be saved", func() bool {
+		push(current, 3).shows(t, http.StatusForbidden)
+		var blocked bool
+		const sql = `SELECT storage_block_limit IS NOT NULL FROM queengate.clusters WHERE id = $1`
+		noError(t, db.QueryRow(t.Context(), sql, s.Cells[0].ClusterID).Scan(&blocked))
+		return blocked
+	})
+	push(released, 3).shows(t, http.StatusForbidden, "pushes resume at 1800")
+}

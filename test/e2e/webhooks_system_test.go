@@ -49,7 +49,8 @@ func TestWebhooksReportQuotasAndStatus(t *testing.T) {
 	mux, events := http.NewServeMux(), make(chan string, 100)
 	receiver := httptest.NewServer(mux)
 	defer receiver.Close()
-	op, c := s.asOperator(t), s.newCluster(t, `{"monthly_msgs_quota":10,"max_retained_bytes":70,"max_queues":1,"max_partitions_per_queue":1,"max_schedules":1}`)
+	const limits = `{"monthly_msgs_quota":10,"max_retained_bytes":70,"max_queues":1,"max_partitions_per_queue":1,"max_schedules":1}`
+	op, c := s.asOperator(t), s.newCluster(t, limits)
 	created := op.want(201, "POST /clusters/"+c.slug+"/webhooks", m{"url": receiver.URL + "/url-token"})
 	mux.Handle("POST /url-token", receiveWebhooks(t, created.text("secret"), events))
 	hook := "/clusters/" + c.slug + "/webhooks/" + created.text("id")

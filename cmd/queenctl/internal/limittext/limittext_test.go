@@ -20,11 +20,12 @@ func TestParseLimit(t *testing.T) {
 			map[string]float64{"7d": 604800, "1h30m": 5400, "2 days": 172800, "0.5h": 1800, "60": 60},
 			[]string{"1M", "1h30", "1500ms", "1:30", "1y"},
 		},
-		"max_queues":        {map[string]float64{"1_000": 1000, "1e6": 1e6, "010": 10, "5.0": 5, "1,000": 1000, "10k": 1e4}, []string{"1.000", "1,5", "1.5", "0x10", "off", "1e999"}},
-		"max_req_per_sec":   {map[string]float64{"0.125": 0.125}, []string{"NaN", "inf", "100/min"}},
+		"max_queues":      {map[string]float64{"1_000": 1000, "1e6": 1e6, "010": 10, "5.0": 5, "1,000": 1000, "10k": 1e4}, []string{"1.000", "1,5", "1.5", "0x10", "off", "1e999"}},
+		"max_req_per_sec": {map[string]float64{"0.125": 0.125}, []string{"NaN", "inf", "100/min"}},
+		"req_burst":       {nil, []string{"unlimited"}},
+
 		"max_bytes_per_sec": {map[string]float64{"10MiB": 10 << 20, "1.5 MB/s": 1.5e6, "5B": 5, "0.5": 0.5}, []string{"1MiB/min", "1.000"}},
 		"bytes_burst":       {map[string]float64{"16 MiB": 16 << 20}, []string{"unlimited"}},
-		"req_burst":         {nil, []string{"unlimited"}},
 	} {
 		for text, want := range tc.valid {
 			if got, err := Parse(name, text); err != nil || got == nil || *got != want {
