@@ -99,6 +99,9 @@ func TestDecisionsOfEveryLimitAreLoggedAndCounted(t *testing.T) {
 		plans.LimitParked:      {false, func(l *plans.Limits, _ *plans.KeyLimits) { l.MaxParkedPops = none }, waits, 403},
 		plans.LimitStorage:     {false, func(l *plans.Limits, _ *plans.KeyLimits) { l.MaxRetainedBytes = none }, push, 403},
 		plans.LimitMonth:       {false, func(l *plans.Limits, _ *plans.KeyLimits) { l.MonthlyMessages = none }, push, 403},
+
+		plans.LimitKeyBytes: {true, func(_ *plans.Limits, k *plans.KeyLimits) { k.BytesPerSecond, k.BytesBurst = slow, one(7.0) }, named, 429},
+		plans.LimitBytes:    {true, func(l *plans.Limits, _ *plans.KeyLimits) { l.BytesPerSecond, l.BytesBurst = slow, one(7.0) }, named, 429},
 	}
 	for limit, test := range tests {
 		for _, mode := range []plans.Mode{plans.Enforce, plans.Shadow} {
