@@ -19,7 +19,7 @@ func benchLimiter(b *testing.B, options ...Option) (*Limiter, *plans.Cluster) {
 	names := new(fakeLister)
 	names.set(Pair{"orders", "customer-17"})
 	g := NewLimiter(slog.New(slog.DiscardHandler), append(options, WithNameLister(names))...)
-	c := clusterWith(limits(requestRate(1e9, 1e9), messageRate(1e9, 1e9), func(l *plans.Limits) {
+	c := clusterWith(limits(requestRate(1e9, 1e9), messageRate(1e9, 1e9), byteRate(1e9, 1e9), func(l *plans.Limits) {
 		l.MaxQueues, l.MaxPartitionsPerQueue, l.MaxParkedPops = new(int64(10)), new(int64(100)), new(int64(1000))
 		l.MaxPayloadBytes, l.MaxBatchItems = new(int64(1<<20)), new(int64(1000))
 		l.MaxRetainedBytes, l.MonthlyMessages = new(int64(1<<60)), new(int64(1<<60))
