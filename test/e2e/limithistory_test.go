@@ -40,7 +40,8 @@ func TestALimitsHistoryShowsRefusalsAndItsSuggestionEndsThem(t *testing.T) {
 
 	op.anonymous().want(401, "GET /api/console/limits/nothing/history?window=2h", nil)
 	queues.want(400, "GET /api/console/limits/msgs/history?window=2h", nil).has(`{"error":"window: expected one of 1h, 24h"}`)
-	if r := queues.want(404, "GET /api/console/limits/storage/history", nil); !strings.Contains(r.text("error"), "req, msgs, delivery") {
-		t.Errorf("the error does not list the limits: %s", r.body)
+	unknown := queues.want(404, "GET /api/console/limits/storage/history", nil)
+	if !strings.Contains(unknown.text("error"), "req, msgs, bytes, delivery") {
+		t.Errorf("the error does not list the limits: %s", unknown.body)
 	}
 }

@@ -2,7 +2,7 @@ import { ShieldCheck } from 'lucide-preact';
 import { admin } from '../../api/control';
 import { allLimits, limitOf, showBurst } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
-import { count, duration, sentence } from '../../lib/format';
+import { duration, sentence } from '../../lib/format';
 import { here, setParams, useParams, withQuery } from '../../lib/router';
 import { DocsLink } from '../../ui/docs';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
