@@ -24,11 +24,14 @@ class Coalescer(Generic[Call, Result]):
     """Sends a call at once, unless a request younger than 5 ms is under way. Calls that arrive meanwhile share the next.
 
     A distant or stalled request therefore holds later calls only briefly. `send` returns one result per call.
-    `on_abandoned` gets a call that is cancelled after its request has started, and the task of that request.
+    `on_abandoned` gets a call that is cancelled after its request has started, and the task of that request. With `spacing`, a request holds
+    later calls for that many seconds, however soon it ends.
     """
 
     def __init__(self, send: Callable[[list[Call]], Awaitable[Sequence[Result]]], max_calls: int,
-                 on_abandoned: "Callable[[Call, asyncio.Task[None]], None]" = lambda call, task: None) -> None:
+                 on_abandoned: "Callable[[Call, asyncio.Task[None]], None]" = lambda call, task: None,
+                 spacing: float = 0) -> None:
+        self._spacing = spacing
         self._on_abandoned = on_abandoned
         self._send = send
         self.max_calls = max_calls
@@ -59,11 +62,11 @@ class Coalescer(Generic[Call, Result]):
 
     async def hold_during(self, request: Awaitable[T]) -> T:
         """Awaits a request, and holds new calls while it is young."""
-        self._hold_until = until = now() + _HOLD_SECONDS
+        self._hold_until = until = now() + (self._spacing or _HOLD_SECONDS)
         try:
             return await request
         finally:
-            if self._hold_until == until:
+            if self._hold_until == until and not self._spacing:
                 self._hold_until = 0
                 self._flush()
 

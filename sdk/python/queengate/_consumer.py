@@ -3,7 +3,7 @@
 import asyncio
 
 from ._backlog import BacklogWatch
-from ._clock import now, wait_all
+from ._clock import Alarm, now, wait_all
 from ._lease import Lease
 from ._polls import Polls
 from ._prefetch import PrefetchBuffer
@@ -16,6 +16,7 @@ from ._worker import Worker
 
 STOP_TIMEOUT = 20  # with _FINAL_ACK_SECONDS, below the 30 seconds after which Kubernetes kills a process
 
+_REST_SECONDS = 1  # for which a replaced worker is kept, because creating one costs about as much as a quick job
 _FINAL_ACK_SECONDS = 5  # granted after the stop timeout
 _ABORT_AFTER = 1  # from a stop to the abort of open polls; a response on its way has a lease that must be released
 
@@ -31,6 +32,8 @@ class Consumer:
         self._renewals = Renewals(sub)
         self._backlog = BacklogWatch(sub.transport, sub.queue, sub.group, sub.concurrency, sub.batch)
         self._workers: dict[asyncio.Task[None], Worker] = {}
+        self._resting: list[asyncio.Future[Lease | None]] = []
+        self._rest_alarm = Alarm(self._dismiss_resting)
         self._ended = asyncio.Event()
 
     async def run(self) -> None:
@@ -71,6 +74,7 @@ class Consumer:
                 await asyncio.wait(signals, return_when=asyncio.FIRST_COMPLETED)
             sub.stopping.set()
             self._buffer.clear()
+            self._dismiss_resting()
             deadline = now() + sub.stop_timeout
             await wait_all(sub.polls, min(_ABORT_AFTER, sub.stop_timeout))
         finally:
@@ -84,6 +88,7 @@ class Consumer:
         sub = self._sub
         sub.out_of_time = True
         self._buffer.clear()
+        self._dismiss_resting()
         for worker in self._workers.values():
             worker.runner.wake()
         deadline = now() + _FINAL_ACK_SECONDS
@@ -101,15 +106,32 @@ class Consumer:
 
     def _start_worker(self, lease: Lease) -> None:
         worker = Worker(self._sub, self._acks, self._buffer, self._renewals, self._backlog)
-        task = self._sub.spawn(worker.run(lease))
+        task = self._sub.spawn(worker.run(lease, self._rest))
         self._workers[task] = worker
         task.add_done_callback(self._end_worker)
 
     def _start_prefetched(self, job: Lease | None) -> None:
-        if job:
-            self._start_worker(job)
-        else:
+        if not job:
             self._polls.free_workers(1)
+        elif self._resting:
+            self._resting.pop().set_result(job)
+        else:
+            self._start_worker(job)
+
+    async def _rest(self) -> Lease | None:
+        if self._sub.is_stopping():
+            return None
+        job: asyncio.Future[Lease | None] = asyncio.Future()
+        self._resting.append(job)
+        self._rest_alarm.ring_by(now() + _REST_SECONDS)
+        return await job
+
+    def _dismiss_resting(self) -> None:
+        self._rest_alarm.cancel()
+        while self._resting:
+            job = self._resting.pop()
+            if not job.cancelled():
+                job.set_result(None)
 
     def _end_worker(self, task: "asyncio.Task[None]") -> None:
         worker = self._workers.pop(task)

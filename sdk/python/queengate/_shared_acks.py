@@ -17,6 +17,7 @@ from ._tokens import RecentToken
 
 _SHARE_ABOVE_WORKERS = 4
 _MIN_CALLS, _MAX_CALLS = 16, 128  # that fill a request; a response brings at most 128 leases
+_BACKGROUND_SPACING = 0.02  # seconds between the acks for which no worker waits; a request costs as much as five jobs
 _SMALL_ACK = 8  # messages; a larger one is worth a request and a pop of its own
 _SKIPPED_POPS = 15  # after an empty one, because each pop is charged as a request
 
@@ -40,6 +41,7 @@ class SharedAcks:
         self._sub = sub
         self._buffer = buffer
         self._coalescer = Coalescer(self._send, _calls_per_request(sub.concurrency))
+        self._background = Coalescer(self._send, _MAX_CALLS, spacing=_BACKGROUND_SPACING)
         self._pops_to_skip = 0
         self._alone_until = 0.0
         self._token = RecentToken(sub.transport.tokens) if sub.transport.tokens else None
@@ -53,7 +55,7 @@ class SharedAcks:
         worth_a_wait = self._sub.concurrency > _SHARE_ABOVE_WORKERS or not free
         if (worth_a_wait and self._sub.grants_leases
                 and lease.finished - lease.acked <= _SMALL_ACK and now() >= self._alone_until):
-            return await self._coalescer.add(call)
+            return await (self._coalescer if free else self._background).add(call)
         return (await self._send([call]))[0]
 
     async def _send(self, calls: list[_Completion]) -> Sequence[_Result | Overdue]:
@@ -109,6 +111,6 @@ class SharedAcks:
             self._buffer.estimate.note_response(offered, now() - calls[0].began)
         if prefetch:
             self._buffer.receive(prefetch, following[len(free):])
-        self._coalescer.max_calls = _calls_per_request(sub.concurrency + self._buffer.estimate.wanted())
+        self._background.max_calls = _calls_per_request(sub.concurrency + self._buffer.estimate.wanted())
         assigned = dict(zip(sorted(free, key=lambda lease: lease.held), following))
         return [(assigned.get(lease), failure if lease.acked < len(lease.messages) else None) for lease in leases]

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 
 from ._backlog import BacklogWatch
@@ -42,7 +43,8 @@ class Worker:
         self._alarm = Alarm(self._start_tasks)
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def run(self, lease: Lease | None) -> None:
+    async def run(self, lease: Lease | None, rest: Callable[[], Awaitable[Lease | None]]) -> None:
+        """`rest` waits until a worker that has been replaced can replace another."""
         self._blocks = BlockWatch()
         try:
             while lease:
@@ -56,6 +58,9 @@ class Worker:
                 self._cancel_tasks()
                 if self._expired:
                     await self._settle_expired(*self._expired)
+                if self.replaced:
+                    lease = await rest()
+                    self.replaced = lease is None
         finally:
             self._cancel_tasks()
             self._alarm.cancel()
