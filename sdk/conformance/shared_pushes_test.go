@@ -66,34 +66,6 @@ func pushesShareRequests(s *session) {
 	}
 }
 
-// pushFromManyCallers makes 600 pushes from 120 callers, and returns the number of items in each request.
-func (s *session) pushFromManyCallers() (sizes []int) {
-	s.Helper()
-	ids := numbered(600)
-	s.begin("pushEach", fields{"items": namedItems(ids...), "concurrency": 120}).wantPushed(ids)
-	s.wantStoredInAnyOrder(ids)
-	for _, x := range s.requests("/push") {
-		sizes = append(sizes, strings.Count(x.body, `"payload"`))
-	}
-	return sizes
-}
-
-// sharedPushesWithinTheBurst has the burst of the free plan, with a rate that keeps the scenario short.
-func sharedPushesWithinTheBurst(s *session) {
-	s.limit(fields{"max_msgs_per_sec": 1000, "msgs_burst": 100})
-	if largest := slices.Max(s.pushFromManyCallers()); largest > 50 {
-		s.Fatalf("a request had %d pushes, want at most half the burst of 100", largest)
-	}
-}
-
-// sharedPushesWithinTheBatchSize allows for one round of callers that go alone after a 413.
-func sharedPushesWithinTheBatchSize(s *session) {
-	s.limit(fields{"max_batch_items": 50})
-	if sizes := s.pushFromManyCallers(); len(sizes) > 300 {
-		s.Fatalf("600 pushes took %d requests, want at most half; their sizes: %v", len(sizes), sizes)
-	}
-}
-
 func badPushAmongOthers(s *session) {
 	s.limit(fields{"max_payload_bytes": 1000})
 	var want []string

@@ -126,8 +126,6 @@ var scenarios = []scenario{
 	{"backlog behind a slow message", backlogBehindSlowMessage, slow},
 
 	{"sharing: pushes", pushesShareRequests, everyRuntime},
-	{"sharing: pushes within the plan's burst", sharedPushesWithinTheBurst, 0},
-	{"sharing: pushes within the plan's batch size", sharedPushesWithinTheBatchSize, 0},
 	{"sharing: a bad push fails no other", badPushAmongOthers, 0},
 	{"sharing: a cancelled push fails no other", cancelledPushAmongOthers, everyRuntime},
 	{"sharing: push response lost", sharedPushResponseLost, 0},

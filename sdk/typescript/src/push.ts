@@ -182,7 +182,6 @@ async function sendImmediate(
   // A batch of more than half the burst waits for a nearly full bucket, which overflows and wastes part of the rate.
   const burst = /"(?:key_)?msgs";q=(\d+)/.exec(headers.get('ratelimit-policy') ?? '')?.[1];
   if (burst) onLimit?.(Math.ceil(Number(burst) / 2));
-  else if (!headers.get('x-queen-limit-name')) onLimit?.(Infinity); // another limit's name may hide a burst
   return items.map(({ transactionId }, i) => {
     const result = body?.[i] as wire.PushResult;
     if (result.status !== 'failed') {

@@ -12,10 +12,8 @@ import type { Span } from './tracing/span.js';
 import type { SendOptions, Transport } from './transport.js';
 import type { OrderedCall } from './write-order.js';
 
-/** Half the smallest burst of a built-in plan. A request has more items only if the server's responses allow that. */
-const SAFE_SHARED_ITEMS = 50;
-/** The smallest batch size of a built-in plan. */
-const MAX_SHARED_ITEMS = 100;
+/** Half the smallest burst of a built-in plan. */
+const MAX_SHARED_ITEMS = 50;
 const MAX_SHARED_LENGTH = 8192;
 
 /** The result of a shared request for an item that it is not known to have stored. */
@@ -56,6 +54,8 @@ interface Target {
   token: string | undefined;
   calls: Coalescer<PushCall>;
   ids: Set<string>;
+  /** The most that `ids` has had. */
+  callers: number;
 }
 
 /**
@@ -66,8 +66,6 @@ export class SharedPushes {
   /** The queues that have pushes under way. Each has a target for every kind and token, and so nearly always one. */
   readonly #queues = new Map<string, Target[]>();
   #aloneUntil = 0;
-  /** The lowest limit on the items of a request that a response has implied. */
-  #itemLimit: number | undefined;
 
   constructor(private readonly transport: Transport) {}
 
@@ -108,11 +106,13 @@ export class SharedPushes {
     if (held?.failure || signal?.aborted) return this.#sendAlone(item, { signal, held }, false);
     const target = this.#target(queue, kindOf(item), held?.token);
     const { calls, ids } = target;
-    calls.maxCalls = Math.max(this.#itemLimit ?? 0, SAFE_SHARED_ITEMS);
     // The server stores an id once per request, even if the queue does not deduplicate.
     if (ids.has(item.transactionId)) return this.#sendAlone(item, { signal, held }, false);
     let unsubscribe: (() => void) | undefined;
     ids.add(item.transactionId);
+    target.callers = Math.max(target.callers, ids.size);
+    // With two equal requests, the process prepares one while the server commits the other.
+    if (target.callers > MAX_SHARED_ITEMS) calls.maxCalls = Math.min(Math.ceil(target.callers / 2), MAX_SHARED_ITEMS);
     try {
       const result = await new Promise<PushResult | Unstored>((resolve) => {
         const call = { item, signal, span, caller: held && captureCaller(), resolve };
@@ -134,8 +134,8 @@ export class SharedPushes {
     const targets = this.#queues.get(queue) ?? [];
     let target = targets.find((each) => each.kind === kind && each.token === token);
     if (!target) {
-      const calls = new Coalescer<PushCall>(SAFE_SHARED_ITEMS, (calls) => this.#send(calls, token));
-      target = { kind, token, calls, ids: new Set() };
+      const calls = new Coalescer<PushCall>(MAX_SHARED_ITEMS, (calls) => this.#send(calls, token));
+      target = { kind, token, calls, ids: new Set(), callers: 0 };
       this.#queues.set(queue, [...targets, target]);
     }
     return target;
@@ -192,14 +192,10 @@ export class SharedPushes {
 
   async #sendTogether(calls: PushCall[], retry: Retry, options: SendOptions): Promise<(PushResult | Failure)[]> {
     const items = calls.map((call) => call.item);
-    const onLimit = (limit: number) => (this.#itemLimit = Math.min(this.#itemLimit ?? MAX_SHARED_ITEMS, limit));
     try {
-      return await sendItems(this.transport, items, retry, { ...options, onLimit });
+      return await sendItems(this.transport, items, retry, options);
     } catch (error) {
-      if (error instanceof QueengateError && error.status === 413) {
-        if (items.length > SAFE_SHARED_ITEMS) onLimit(SAFE_SHARED_ITEMS);
-        else this.#aloneUntil = now() + ALONE_AFTER_REFUSAL_MS;
-      }
+      if (error instanceof QueengateError && error.status === 413) this.#aloneUntil = now() + ALONE_AFTER_REFUSAL_MS;
       return calls.map(() => ({ error }));
     }
   }

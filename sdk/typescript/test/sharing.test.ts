@@ -29,6 +29,18 @@ await it("shares pushes among a queue's handles, through the application's dispa
   assert.equal(spy.mock.callCount(), 1);
 });
 
+await it('divides 64 callers that keep pushing between two equal requests', async (t) => {
+  const queue = qg.queue(crypto.randomUUID());
+  const spy = t.mock.fn(dispatch);
+  const pushTwice = () => queue.push(1).then(() => queue.push(2));
+  await withDispatcher(spy, () => Promise.all(Array.from({ length: 64 }, pushTwice)));
+  const sizes = spy.mock.calls.map(
+    ({ arguments: [{ body = '' }] }) => (JSON.parse(body) as { items: [] }).items.length,
+  );
+  assert.equal(sizes[0], 50);
+  assert.equal(Math.max(...sizes.slice(1)), 32);
+});
+
 await it('keeps the context of each caller for a key function, a fetch or a tracer', async (t) => {
   const caller = new AsyncLocalStorage<number>();
   const seen: unknown[] = [];
@@ -68,44 +80,6 @@ await it('sends concurrent pushes with one id in separate requests', async (t) =
     await Promise.all([1, 2, 3].map((n) => queue.push(n, { transactionId: 'same' })));
   });
   assert.equal(spy.mock.callCount(), 3);
-});
-
-/** Makes three rounds of 120 pushes to a server that sends `headers`. Returns the largest request size of each. */
-async function largestRequests(headers: string[], maxBatch = Infinity): Promise<number[]> {
-  const queue = connect().queue('mocked');
-  const largest: number[] = [];
-  let sizes: number[] = [];
-  const server: Dispatcher['dispatch'] = ({ body = '' }, handler) => {
-    const { items } = JSON.parse(body) as { items: unknown[] };
-    sizes.push(items.length);
-    setImmediate(() => {
-      handler.onHeaders(items.length > maxBatch ? 413 : 201, headers);
-      handler.onData(Buffer.from(JSON.stringify(items.map(() => ({ status: 'queued' })))));
-      handler.onComplete();
-    });
-  };
-  await withDispatcher(server, async () => {
-    for (let round = 0; round < 3; round++) {
-      sizes = [];
-      await Promise.all(Array.from({ length: 120 }, (_, n) => queue.push(n)));
-      largest.push(Math.max(...sizes));
-    }
-  });
-  return largest;
-}
-
-await it('puts more than 50 pushes in a request only if the plan allows that', async () => {
-  const rate = (name: string, burst: number) => [
-    ...['X-Queen-Limit-Name', name],
-    ...['RateLimit-Policy', `"${name}";q=${burst};w=5`],
-  ];
-  assert.deepEqual(await largestRequests([]), [50, 100, 100]);
-  assert.deepEqual(await largestRequests(rate('msgs', 2000)), [50, 100, 100]);
-  assert.deepEqual(await largestRequests(rate('key_msgs', 140)), [50, 70, 70]);
-  assert.deepEqual(await largestRequests(rate('msgs', 100)), [50, 50, 50]);
-  assert.deepEqual(await largestRequests(rate('msgs', 60)), [50, 50, 50]);
-  assert.deepEqual(await largestRequests(rate('req', 2000)), [50, 50, 50], 'another limit hides the burst');
-  assert.deepEqual(await largestRequests([], 60), [50, 100, 50], 'sharing goes on after a 413');
 });
 
 await it('sends later pushes while a request hangs, and times that out', async (t) => {
