@@ -108,9 +108,9 @@ func TestParsePopQuery(t *testing.T) {
 		"nothing":          {"", base},
 		"stray ampersands": {"&&wait=true&", with(func(q *PopQuery) { q.Wait = true })},
 		"everything": {
-			"batch=5&leases=7&partitions=3&autoAck=true&wait=false&timeout=1500&leaseSeconds=9&consumerGroup=a%26b+c" +
+			"batch=5&leases=7&prefetch=4&partitions=3&autoAck=true&wait=false&timeout=1500&leaseSeconds=9&consumerGroup=a%26b+c" +
 				"&subscriptionMode=all&subscriptionFrom=now&conflation=true&autopilot=true&namespace=n%2F&task=t",
-			PopQuery{5, true, 3, true, true, false, 1500 * time.Millisecond, true, 9, "a&b c", "all", "now", true, true, "n/", "t", 7},
+			PopQuery{5, true, 3, true, true, false, 1500 * time.Millisecond, true, 9, "a&b c", "all", "now", true, true, "n/", "t", 7, 4},
 		},
 		"less than one is one": {
 			"batch=0&partitions=-1",

@@ -130,7 +130,7 @@ func TestScanAck(t *testing.T) {
 	}{
 		"single with everything": {
 			`{"transactionId":"t","partitionId":"p","status":"failed","consumerGroup":"g","leaseId":"l","error":"e"}`, false,
-			AckRequest{"g", []AckItem{{"t", "p", "l", AckFailed, "e", 0, false, false}}},
+			AckRequest{"g", []AckItem{{"t", "p", "l", AckFailed, "e", 0, false, false, false}}},
 		},
 		"nulls are absent":       {`{"transactionId":"t","partitionId":"p","status":null,"consumerGroup":null,"leaseId":null,"error":null}`, false, AckRequest{QueueModeGroup, []AckItem{{TransactionID: "t", PartitionID: "p"}}}},
 		"missing ids fail alone": {`{}`, false, AckRequest{QueueModeGroup, []AckItem{{}}}},

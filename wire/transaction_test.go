@@ -15,6 +15,9 @@ func pushOf(queue, partition, txn, payload string) TransactionPush {
 
 func TestScanTransaction(t *testing.T) {
 	t.Parallel()
+	const fullAck = `{"type":"ack","transactionId":"t","partitionId":"p","status":"failed","consumerGroup":"g","leaseId":"l","error":"e",` +
+		`"delayMs":5,"holdPartition":true}`
+	fullAckItem := AckItem{"t", "p", "l", AckFailed, "e", 5e6, true, true, false}
 	const trace = "0198f000-0000-7000-8000-0000000000aa"
 	ops := func(s string) string { return `{"operations":[` + s + `]}` }
 	traced := pushOf("q", "Default", "", "1")
@@ -44,7 +47,7 @@ func TestScanTransaction(t *testing.T) {
 		"riders that are null or empty":                 {`{"kv":null,"timers":[],"operations":[{"type":"push","items":[]}],"requiredLeases":null}`, Transaction{}},
 		"leases that are null or empty name none":       {`{"operations":[{"type":"push","items":[]}],"requiredLeases":[null,"","l"]}`, Transaction{Leases: []string{"l"}}},
 		"unknown keys are skipped, also in an ack":      {`{"x":{},"operations":[{"type":"ack","transactionId":"t","partitionId":"p","queue":5,"items":{},"payload":[]}],"x":1}`, Transaction{Acks: []TransactionAck{{AckItem{TransactionID: "t", PartitionID: "p"}, QueueModeGroup}}}},
-		"an ack with everything":                        {ops(`{"type":"ack","transactionId":"t","partitionId":"p","status":"failed","consumerGroup":"g","leaseId":"l","error":"e","delayMs":5,"holdPartition":true}`), Transaction{Acks: []TransactionAck{{AckItem{"t", "p", "l", AckFailed, "e", 5e6, true, true}, "g"}}}},
+		"an ack with everything":                        {ops(fullAck), Transaction{Acks: []TransactionAck{{fullAckItem, "g"}}}},
 		"an ack's group may be null":                    {ops(`{"type":"ack","transactionId":"t","partitionId":"p","status":null,"consumerGroup":null,"leaseId":null,"error":null}`), Transaction{Acks: []TransactionAck{{AckItem{TransactionID: "t", PartitionID: "p"}, QueueModeGroup}}}},
 		"pushes and acks are told apart, each in order": {ops(`{"type":"ack","transactionId":"a","partitionId":"p"},{"type":"push","queue":"q","payload":1},{"type":"ack","transactionId":"b","partitionId":"p","status":"dlq"},{"type":"push","items":[{"queue":"q","payload":2}]}`), Transaction{Pushes: []TransactionPush{pushOf("q", "Default", "", "1"), pushOf("q", "Default", "", "2")}, Acks: []TransactionAck{{AckItem{TransactionID: "a", PartitionID: "p"}, QueueModeGroup}, {AckItem{TransactionID: "b", PartitionID: "p", Status: AckDLQ}, QueueModeGroup}}}},
 		"the deepest payload of an item":                {ops(`{"type":"push","items":[{"queue":"q","payload":` + strings.Repeat("[", 59) + strings.Repeat("]", 59) + `}]}`), Transaction{Pushes: []TransactionPush{pushOf("q", "Default", "", strings.Repeat("[", 59)+strings.Repeat("]", 59))}}},
