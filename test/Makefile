@@ -285,17 +285,20 @@ bench: $(if $(call BENCH_RUNS,apps)$(call BENCH_RUNS,pipeline)$(call BENCH_RUNS,
 
 # $(call HEADLINE,NAME,FLAGS) runs the benchmark, and writes its report to bin/headline.
 HEADLINE = $(MAKE) --no-print-directory bench ARGS="$2 -out bin/headline/$1.md $(ARGS)"
+# A comma would end an argument of $(call).
+WORKER_CASES := noop,10ms,far-10ms
+PROXY_CASES := push,limited,forbidden
 bench/headline: ## the headline figures of the performance page, as reports in bin/headline
 	@scripts/need.sh java rabbitmq nginx haproxy
 	rm -rf bin/headline
 	mkdir -p bin/headline
 	git describe --always --dirty >bin/headline/commit.txt
 	$(call HEADLINE,pushes,-group apps -only push -reps 5 -time 2s)
-	$(call HEADLINE,jobs,-group apps -only noop -reps 9 -time 2s)
+	$(call HEADLINE,jobs,-group apps -only $(WORKER_CASES) -reps 5 -time 2s)
 	$(call HEADLINE,peers,-group peers -hex -reps 5 -time 2s)
 	$(call HEADLINE,peers-separate,-group peers -only flow -separate -hex -reps 5 -time 2s)
 	$(call HEADLINE,pipeline,-group pipeline -reps 3 -time 10s)
-	$(call HEADLINE,proxies,-group proxies -only push,limited,forbidden -reps 5 -time 2s)
+	$(call HEADLINE,proxies,-group proxies -only $(PROXY_CASES) -reps 5 -time 2s)
 	$(call HEADLINE,handshakes,-group proxies -only handshake -reps 5 -time 2s)
 	$(call HEADLINE,kafka,-group kafka -reps 3 -time 2s)
 
