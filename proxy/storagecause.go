@@ -35,6 +35,10 @@ func (g *Gateway) explainStorage(ex *exchange, e *wire.Error) {
 	if e.Code != wire.StorageQuotaExceeded || e.Limit.Limit == 0 {
 		return
 	}
+	if ex.parser.Confinement != nil { // the usage would show when other users get messages
+		e.Detail, e.Limit.Used, ex.report.Remaining = "the cluster has no storage left for this request", e.Limit.Limit, 0
+		return
+	}
 	c := ex.cluster
 	find, shared := g.storageCauses.LoadOrStore(c.ID, sync.OnceValues(func() (storageCause, error) { return g.findStorageCause(c) }))
 	if !shared {

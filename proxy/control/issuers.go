@@ -74,6 +74,9 @@ func putIssuer(c *call, in wire.IssuerConfig) (wire.Issuer, error) {
 	if err := cmp.Or(checkAudience(in.Audience), checkInlineKeys(in)); err != nil {
 		return wire.Issuer{}, err
 	}
+	if err := checkKeepsConfinement(c, name, in.Rules); err != nil {
+		return wire.Issuer{}, err
+	}
 	rules, err := storedRules(c, in.Rules)
 	e := edit{c, err}
 	e.set(true, "name", "SELECT $1::queengate.slug", name)

@@ -39,6 +39,8 @@ func TestConfinedTokens(t *testing.T) {
 	for name, test := range map[string]func(*issuerTenant){
 		"validation":  confinedRulesAreChecked,
 		"warnings":    overlappingRulesGetAWarning,
+		"old client":  confinementIsNotDroppedByAccident,
+		"storage":     storageRefusalHidesTheUsage,
 		"every route": confinedTokenOnEveryRoute,
 		"group":       confinedUsersShareAGroup,
 		"size":        confinementFitsACellToken,
@@ -189,6 +191,31 @@ func confinedUsersShareAGroup(w *issuerTenant) {
 	if got := c.pop(t, "events", "wait=true&partitions=2").Messages; len(got) != 4 {
 		t.Errorf("the backend, which has no group, got %d of 4 messages", len(got))
 	}
+}
+
+func confinementIsNotDroppedByAccident(w *issuerTenant) {
+	opened := usersRule(m{"partition_claim": nil, "group": nil})
+	backend := usersRule(m{"name": "backend", "prefix": "service-", "partition_claim": nil, "group": nil})
+	w.put(m{"rules": []m{usersRule(nil), backend}})
+	for _, rules := range [][]m{{opened, backend}, {opened}} {
+		w.op.want(409, "PUT "+w.path(), w.settings(m{"rules": rules})).has(`{"field": "rules"}`)
+	}
+	w.asUser("user-ann").want(403, "GET /api/v1/pop/queue/events/partition/user-bob", nil)
+
+	w.put(m{"rules": []m{usersRule(m{"group": "other"}), backend}})
+	w.put(m{"rules": []m{backend}})
+	w.put(m{"rules": []m{opened, backend}})
+	w.asUser("user-ann").want(204, "GET /api/v1/pop/queue/events/partition/user-bob", nil)
+}
+
+func storageRefusalHidesTheUsage(w *issuerTenant) {
+	w.put(m{"rules": []m{usersRule(nil)}})
+	w.cluster.override(w.t, `{"max_retained_bytes": 1000}`)
+	w.cluster.settle(w.t)
+	w.cluster.push(w.t, items("commands", "user-bob", "b", 1))
+	large := m{"items": []m{{"queue": "commands", "payload": strings.Repeat("x", 2000)}}}
+	const want = `{"error": "the cluster has no storage left for this request", "limit": {"name": "storage", "limit": 1000, "used": 1000}}`
+	w.asUser("user-ann").want(403, "POST /api/v1/push", large).has(want)
 }
 
 func confinedUsersShareTheLimitsOfTheirRule(w *issuerTenant) {
