@@ -56,4 +56,17 @@ func TestAStorageBlockOutlastsTheGateway(t *testing.T) {
 	testkit.Eventually(t, testkit.Patience, "pushes to resume at 90%", func() bool { return push("b", 500).status == http.StatusCreated })
 	restart()
 	push("b", 3).shows(t, http.StatusCreated)
+
+	saved := func() (blocked bool) {
+		const sql = `SELECT storage_block_limit IS NOT NULL FROM queengate.clusters WHERE id = $1`
+		noError(t, db.QueryRow(t.Context(), sql, cell.ClusterID).Scan(&blocked))
+		return blocked
+	}
+	push("c", 600).shows(t, http.StatusCreated)
+	testkit.Eventually(t, testkit.Patience, "the next block to be saved", saved)
+	_, err = db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, '{"max_retained_bytes":null}')`, cell.ClusterID)
+	noError(t, err)
+	testkit.Eventually(t, testkit.Patience, "the block to end with its limit", func() bool {
+		return push("c", 3).status == http.StatusCreated && !saved()
+	})
 }
