@@ -380,6 +380,6 @@ func (b *Batcher) send(batch []*Pending) {
 // causedByItems reports whether a part of a refused push may pass: it was too large, or an item is invalid or needs a
 // queue, partition or delay beyond the plan.
 func causedByItems(e *Error) bool {
-	return tooLarge(e) || e.Status == http.StatusBadRequest || e.Code == wire.TimerHorizonExceeded ||
+	return partMayFit(e) || e.Status == http.StatusBadRequest || e.Code == wire.TimerHorizonExceeded ||
 		e.Status == http.StatusForbidden && limitIs(e, "queues", "partitions")
 }

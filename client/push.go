@@ -154,7 +154,7 @@ func (c *Client) Push(ctx context.Context, items ...Item) ([]PushResult, error) 
 // PushAll is [Client.Push] that splits the items, in order, when they are too many or too large for one request. An
 // oversized item fails alone, so a partition's items may be stored in part.
 func (c *Client) PushAll(ctx context.Context, items ...Item) ([]PushResult, error) {
-	return c.push(ctx, items, tooLarge)
+	return c.push(ctx, items, partMayFit)
 }
 
 func (c *Client) push(ctx context.Context, items []Item, splitOn func(*Error) bool) ([]PushResult, error) {

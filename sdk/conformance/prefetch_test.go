@@ -64,9 +64,7 @@ func (s *session) fillBuffer(args fields) (b fullBuffer) {
 		quick, slow := fmt.Sprint("m", round, "-"), fmt.Sprint("slow", round, "-")
 		s.seed("Default", append(prefixed(quick, quickPerRound), prefixed(slow, slowPerRound)...)...)
 		b.running = b.takeSlow(prefetchWorkers)
-		s.await("the acks to end", func() bool {
-			return !slices.ContainsFunc(s.requests("/ack"), func(x exchange) bool { return x.ended.IsZero() })
-		})
+		s.awaitAcks(0)
 		b.buffered = slices.DeleteFunc(s.leasedByAcks(slow), func(id string) bool {
 			return slices.ContainsFunc(b.running, func(d delivery) bool { return d.TransactionID == id })
 		})
@@ -80,6 +78,15 @@ func (s *session) fillBuffer(args fields) (b fullBuffer) {
 	}
 	s.Fatal("the consumer does not prefetch")
 	return b
+}
+
+// awaitAcks waits until at least n acks have been sent, and all have ended.
+func (s *session) awaitAcks(n int) {
+	s.Helper()
+	s.await("the acks to end", func() bool {
+		acks := s.requests("/ack")
+		return len(acks) >= n && !slices.ContainsFunc(acks, func(x exchange) bool { return x.ended.IsZero() })
+	})
 }
 
 func prefixed(prefix string, n int) (ids []string) {
@@ -298,11 +305,11 @@ func backlogOnFree(s *session) {
 func noPrefetchFromAnAlmostEmptyQueue(s *session) {
 	do[any](s, "configure", fields{"options": fields{"unordered": true}})
 	c := s.consumeQuick(nil)
-	for _, id := range numbered(20) {
+	for i, id := range numbered(20) {
 		s.seed("Default", id)
 		c.expect(id, 1)
+		s.awaitAcks(i + 1)
 	}
-	s.awaitDepth(0)
 	s.wantNoPrefetch()
 }
 

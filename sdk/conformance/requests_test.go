@@ -106,6 +106,17 @@ func tooLarge(s *session) {
 	s.wantStored(s.queue, append(numbered(10), "a", "b", "c", "d")...)
 }
 
+// listNearTheStorageLimit requires that a list fills the storage from its start, and leaves no gap.
+func listNearTheStorageLimit(s *session) {
+	s.limit(fields{"max_retained_bytes": 10_000})
+	payloads := append(slices.Repeat([]string{strings.Repeat("x", 3998)}, 5), "small")
+	want := []string{"queued", "queued", "failed", "failed", "failed", "failed"}
+	equal(s, "statuses", statuses(s.fail("push", fields{"items": items(payloads...)}, "push_failed", "none").Results), want)
+
+	s.limit(fields{"max_retained_bytes": 10_000})
+	equal(s, "the batcher's statuses", statuses(do[batchResult](s, "batch", fields{"items": items(payloads...)}).Results), want)
+}
+
 func oneInvalidItem(s *session) {
 	list := items("a", "invalid", "b", "c")
 	list[1]["headers"] = fields{"Content-Type": "text/plain"}

@@ -36,6 +36,7 @@ var scenarios = []scenario{
 	{"Retry-After as a date", retryAfterDate, everyRuntime},
 	{"permanent refusals", permanentRefusals, 0},
 	{"too large", tooLarge, 0},
+	{"a list near the storage limit", listNearTheStorageLimit, 0},
 	{"one invalid item", oneInvalidItem, everyRuntime},
 	{"batcher reports failures", batcherReportsFailures, 0},
 	{"503 with outcome none", outcomeNone, 0},

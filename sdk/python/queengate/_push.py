@@ -162,6 +162,12 @@ def caused_by_item(error: QueengateError) -> bool:
     return error.status in (400, 413) or error.code == "timer_horizon_exceeded"
 
 
+def _exceeds_free_storage(error: QueengateError) -> bool:
+    """Whether the storage limit has refused a request, but may have room for a part of it."""
+    limit = error.limit
+    return error.code == "storage_quota_exceeded" and limit is not None and (limit.used or 0) < (limit.limit or 0)
+
+
 class Pusher:
     """Sends items in order, in requests that the plan accepts."""
 
@@ -192,15 +198,15 @@ class Pusher:
                 chunk = chunk[:_MAX_DELAYED_ITEMS] if chunk[0].delayed else list(takewhile(lambda i: not i.delayed, chunk))
             sent = await send_items(self._transport, chunk, retry or self._transport.retry())
             error = next((result.error for result in sent if result.error), None)
-            if error and self._splits_on(error) and not (self._stop_at_failure and len(chunk) == 1):
-                if len(chunk) > 1 and error.outcome == "none" and all(result.error for result in sent):
-                    size = (len(chunk) + 1) // 2
-                    if error.limit and error.limit.name in ("batch", "msgs", "key_msgs"):
-                        self.max_items = size
-                    continue
-            elif not error:
+            refused_whole = len(chunk) > 1 and all(result.error and result.error.outcome == "none" for result in sent)
+            if not error:
                 size = min(2 * size, self.max_items)
-            else:
+            elif refused_whole and (self._splits_on(error) or _exceeds_free_storage(error)):
+                size = (len(chunk) + 1) // 2
+                if error.limit and error.limit.name in ("batch", "msgs", "key_msgs"):
+                    self.max_items = size
+                continue
+            elif not self._splits_on(error) or self._stop_at_failure and len(chunk) == 1:
                 rest = copy.copy(error)
                 rest.outcome = "none"
                 sent += _failed(items[len(results) + len(chunk):], rest)

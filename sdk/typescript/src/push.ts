@@ -210,6 +210,11 @@ export function causedByItem({ status, code, limit }: QueengateError): boolean {
   return status === 400 || status === 413 || code === 'timer_horizon_exceeded' || limit?.name === 'partitions';
 }
 
+/** Whether the storage limit has refused a request, but may have room for a part of it. */
+function exceedsFreeStorage({ code, limit }: QueengateError): boolean {
+  return code === 'storage_quota_exceeded' && limit !== undefined && limit.used < limit.limit;
+}
+
 /** Pushes items and returns a result for each. It splits batches that are too large and retries failed items. */
 export async function store(
   transport: Transport,
@@ -253,7 +258,7 @@ export async function store(
     } catch (error) {
       if (!(error instanceof QueengateError)) throw error;
       const splittable = error.status === 413 || (isolate && causedByItem(error));
-      if (splittable && batch.length > 1) {
+      if ((splittable || exceedsFreeStorage(error)) && batch.length > 1) {
         const half = split(batch, retry.unsure);
         if (['msgs', 'key_msgs', 'batch'].includes(error.limit?.name ?? '')) {
           maxItems = half;
