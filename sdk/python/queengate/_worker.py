@@ -33,6 +33,7 @@ class Worker:
                  backlog: BacklogWatch) -> None:
         self.runner = HandlerRunner(sub)
         self.replaced = False  # another worker runs a prefetched job in its place, while it waits for its last ack
+        self._resting = False
         self._buffer = buffer
         self._sub = sub
         self._acks = acks
@@ -59,7 +60,9 @@ class Worker:
                 if self._expired:
                     await self._settle_expired(*self._expired)
                 if self.replaced:
+                    self._resting = True
                     lease = await rest()
+                    self._resting = False
                     self.replaced = lease is None
         finally:
             self._cancel_tasks()
@@ -69,6 +72,8 @@ class Worker:
 
     def _start_tasks(self) -> None:
         """Starts the lease's renewals and periodic acks when they are due. Most leases end before that."""
+        if self._resting:  # the alarm was set for a lease that has ended
+            return
         lease = self._lease
         if (due := lease.valid_until - lease.length + min(_ACK_INTERVAL, lease.length / 3)) > now():
             self._alarm.ring_by(due)

@@ -1,5 +1,6 @@
 """The times of prefetching, which sdk/conformance cannot check."""
 
+import asyncio
 import unittest
 from unittest import mock
 
@@ -7,6 +8,7 @@ from queengate._lease import Delivery, Lease
 from queengate._prefetch import PrefetchBuffer
 from queengate._prefetch_estimate import PrefetchEstimate
 from queengate._run import Run
+from queengate._worker import Worker
 
 
 def job(attempt=1, failures=0):
@@ -68,3 +70,27 @@ class PrefetchTest(unittest.TestCase):
         self.alarm.call_args.args[0]()
         buffer.receive(request, [late])
         self.assertEqual((served, returned), ([None], [late]))
+
+
+class RestingWorkerTest(unittest.IsolatedAsyncioTestCase):
+    async def test_it_renews_its_next_lease_and_not_its_last(self):
+        renewals = mock.Mock(keep=mock.AsyncMock(return_value=False))
+        worker = Worker(mock.Mock(spawn=asyncio.create_task), mock.Mock(), mock.Mock(), renewals, mock.Mock())
+        worker._ack_periodically = mock.AsyncMock()
+        first, following = Lease([{}], 0.03, None), []
+
+        async def handle(lease):
+            while lease is not first and not renewals.keep.called:
+                await asyncio.sleep(0.01)
+            lease.end()
+            worker.replaced = lease is first
+
+        async def rest():
+            renewals.keep.reset_mock()
+            await asyncio.sleep(0.05)  # the renewal of the first lease would be due meanwhile
+            following.append(Lease([{"partition": "p"}], 0.03, None))
+            return following[0]
+
+        worker._handle_all = handle
+        await worker.run(first, rest)
+        renewals.keep.assert_called_once_with(following[0])
