@@ -10,7 +10,8 @@ import (
 )
 
 const responseWithAllFields = `{"result":[{"index":0,"transactionId":"t","success":true,"error":"e","leaseReleased":true,"dlq":true,"noop":true,
-"code":"invalid_lease","outcome":"unknown","cancelledOffset":3}],"queue":"other","conflation":true,"leases":true,"prefetch":true,"messages":[
+"code":"invalid_lease","outcome":"unknown","cancelledOffset":3}],"queue":"other","conflation":true,
+"leases":true,"prefetch":true,"messages":[
 {"id":"i","transactionId":"a\"\u00e9","traceId":"r","data":{"id": [1]},"producerSub":"é","createdAt":"2026-01-02T03:04:05.678Z","partitionId":"p",
 "partition":"n","queue":"q","offset":9007199254740993,"leaseId":"l","leaseExpiresAt":"2026-01-02T03:04:06Z","consumerGroup":"g","deliveryAttempt":2,
 "headers":{"k":"v"},"failures":2,"lastAttempt":true,"retryBackoffMs":5,"unordered":true,"future":[{}]},
