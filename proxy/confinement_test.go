@@ -182,7 +182,7 @@ func TestPartitionClaimMustBeOneValidName(t *testing.T) {
 	longest := strings.Repeat("a", wire.MaxNameBytes)
 	for _, user := range []any{nil, "", "Default", ".", "..", "a\n", "a\uFFFD", longest + "a", 7, true, []string{"ann"}, map[string]int{}} {
 		w.key = p.userToken(user)
-		if r := w.ask(w.request("POST", push)); r.StatusCode != 403 || !strings.Contains(string(r.body), "partition_claim") {
+		if r := w.ask(w.request("POST", push)); r.StatusCode != 403 || !strings.Contains(r.body, "partition_claim") {
 			t.Errorf("%#v: got %d %s", user, r.StatusCode, r.body)
 		}
 	}

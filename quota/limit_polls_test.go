@@ -58,6 +58,6 @@ func TestASlotIsFreedOnce(t *testing.T) {
 		g.Settle(ended, Outcome{}, start)
 		admit(t, g, c, waitingPop(deadline), start)
 		g.Refund(ended, start)
-		refused(t, g, c, waitingPop(deadline), start, wire.RateLimited, plans.LimitParked)
+		_ = refused(t, g, c, waitingPop(deadline), start, wire.RateLimited, plans.LimitParked)
 	})
 }

@@ -29,17 +29,17 @@ func TestTheByteRateTakesAllOrNothing(t *testing.T) {
 		if wait != 500*time.Millisecond {
 			t.Fatalf("the wait is %v, want 500ms", wait)
 		}
-		refused(t, g, c, bytesOf(35*mib), start.Add(wait-time.Microsecond), wire.RateLimited, plans.LimitBytes)
+		_ = refused(t, g, c, bytesOf(35*mib), start.Add(wait-time.Microsecond), wire.RateLimited, plans.LimitBytes)
 		admit(t, g, c, bytesOf(35*mib), start.Add(wait))
 		admit(t, g, c, bytesOf(1), start.Add(time.Second)) // the refusals have taken no message
-		refused(t, g, c, bytesOf(100*mib), start.Add(time.Second), wire.RateLimited, plans.LimitMessages)
+		_ = refused(t, g, c, bytesOf(100*mib), start.Add(time.Second), wire.RateLimited, plans.LimitMessages)
 	})
 }
 
 func TestAnOversizedMessageIsNotAdvisedToSplit(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c := clusterWith(limits(byteRate(10, 1000), func(l *plans.Limits) { l.MaxPayloadBytes = new(int64(1000)) }))
-		refused(t, g, c, bytesOf(1001), start, wire.PayloadTooLarge, plans.LimitPayload)
+		_ = refused(t, g, c, bytesOf(1001), start, wire.PayloadTooLarge, plans.LimitPayload)
 	})
 }
 
@@ -50,7 +50,7 @@ func TestOnlyPushedPayloadsTakeBytes(t *testing.T) {
 			g.Settle(admit(t, g, c, by(key, probe(cost)), start), Outcome{Delivered: 5}, start)
 		}
 		admit(t, g, c, &Request{Cost: wire.CostRequest, KVWrites: 1, BodyBytes: 1000}, start)
-		refused(t, g, c, bytesOf(1), start, wire.QuotaExceeded, plans.LimitBytes)
+		_ = refused(t, g, c, bytesOf(1), start, wire.QuotaExceeded, plans.LimitBytes)
 
 		longID := bytesOf(1000)
 		longID.PayloadBytes, longID.IDBytes = 1400, 400
@@ -66,10 +66,10 @@ func TestACycleTakesAtMostTheByteBurst(t *testing.T) {
 		if wait := refused(t, g, c, cycle(), start, wire.RateLimited, plans.LimitBytes).RetryAfter; wait != 10*time.Second {
 			t.Fatalf("the wait is %v, want 10s", wait)
 		}
-		refused(t, g, c, by(key, bytesOf(1)), start, wire.RateLimited, plans.LimitKeyBytes)
-		refused(t, g, c, byRules(bytesOf(1), keyWith(), rule), start, wire.RateLimited, plans.LimitKeyBytes)
+		_ = refused(t, g, c, by(key, bytesOf(1)), start, wire.RateLimited, plans.LimitKeyBytes)
+		_ = refused(t, g, c, byRules(bytesOf(1), keyWith(), rule), start, wire.RateLimited, plans.LimitKeyBytes)
 		admit(t, g, c, byRules(cycle(), key, rule), start.Add(10*time.Second))
-		refused(t, g, clusterWith(byteRate(0, 0)), cycle(), start, wire.QuotaExceeded, plans.LimitBytes)
+		_ = refused(t, g, clusterWith(byteRate(0, 0)), cycle(), start, wire.QuotaExceeded, plans.LimitBytes)
 	})
 }
 
@@ -78,9 +78,9 @@ func TestAKeysUnsetByteBurstFitsTheLargestPayload(t *testing.T) {
 		payload := func(n int64) func(*plans.Limits) { return func(l *plans.Limits) { l.MaxPayloadBytes = &n } }
 		c, key := clusterWith(payload(1000)), keyWith(func(l *plans.KeyLimits) { l.BytesPerSecond = new(10.0) })
 		admit(t, g, c, by(key, bytesOf(1000)), start)
-		refused(t, g, c, by(key, bytesOf(1001)), start, wire.BatchExceedsBurst, plans.LimitKeyBytes)
+		_ = refused(t, g, c, by(key, bytesOf(1001)), start, wire.BatchExceedsBurst, plans.LimitKeyBytes)
 		c = edited(c, payload(3000))
-		refused(t, g, c, by(key, bytesOf(3000)), start, wire.RateLimited, plans.LimitKeyBytes)
+		_ = refused(t, g, c, by(key, bytesOf(3000)), start, wire.RateLimited, plans.LimitKeyBytes)
 		admit(t, g, c, by(key, bytesOf(3000)), start.Add(300*time.Second))
 	})
 }
@@ -102,7 +102,7 @@ func TestGatewaysLeaseAndShareTheByteRate(t *testing.T) {
 		t.Errorf("leases paid for %d of 40 pushes", leased)
 	}
 	admit(t, gateways[0], c, bytesOf(20*mib-4000<<10), start) // recalls the leases
-	refused(t, gateways[1], c, bytesOf(1), start, wire.RateLimited, plans.LimitBytes)
+	_ = refused(t, gateways[1], c, bytesOf(1), start, wire.RateLimited, plans.LimitBytes)
 }
 
 func TestAPushWaitsForTheByteRate(t *testing.T) {
@@ -148,10 +148,10 @@ func TestOverdueBatchesOverdrawAMinuteOfTheByteRate(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c, key := clusterWith(byteRate(mib, 16*mib)), keyWith(byteRate(1000, 2000))
 		admit(t, g, c, by(key, kafkaBytes(62_001, true)), start)
-		refused(t, g, c, by(key, kafkaBytes(1, true)), start, wire.RateLimited, plans.LimitKeyBytes)
+		_ = refused(t, g, c, by(key, kafkaBytes(1, true)), start, wire.RateLimited, plans.LimitKeyBytes)
 		admit(t, g, c, kafkaBytes((16+60+1)*mib-62_001, true), start)
 		admit(t, g, c, kafkaBytes(1, true), start)
-		refused(t, g, c, kafkaBytes(1, true), start, wire.RateLimited, plans.LimitBytes)
+		_ = refused(t, g, c, kafkaBytes(1, true), start, wire.RateLimited, plans.LimitBytes)
 		admit(t, g, c, bytesOf(16*mib), start) // other producers are not delayed
 	})
 }

@@ -33,15 +33,15 @@ func TestRetainedBytes(t *testing.T) {
 				t.Fatalf("%q lacks %q", err.Detail, want)
 			}
 			crossing := admit(t, g, c, bytesOf(11), start)
-			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			_ = refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
 			g.Settle(crossing, Outcome{Stored: true, StoredBytes: 11}, start)
-			refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			_ = refused(t, g, c, bytesOf(1), start, wire.StorageQuotaExceeded, plans.LimitStorage)
 		},
 		"a request that is too large for an empty cluster blocks no other": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
 			g.Measured(c, Usage{ComputedAt: start})
-			refused(t, g, c, bytesOf(111), start, wire.StorageQuotaExceeded, plans.LimitStorage)
+			_ = refused(t, g, c, bytesOf(111), start, wire.StorageQuotaExceeded, plans.LimitStorage)
 			admit(t, g, c, bytesOf(60), start)
-			refused(t, g, c, bytesOf(51), start, wire.StorageQuotaExceeded, plans.LimitStorage) // beside the one in flight
+			_ = refused(t, g, c, bytesOf(51), start, wire.StorageQuotaExceeded, plans.LimitStorage) // beside the one in flight
 			admit(t, g, c, bytesOf(50), start)
 		},
 		"a saved block holds in a new gateway until 90 percent": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {

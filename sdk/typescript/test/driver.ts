@@ -121,8 +121,10 @@ async function* neverRuns(): AsyncGenerator<null> {
 
 async function handle(qg: Queengate, { id, stubborn, quick }: Command, message: Message): Promise<unknown> {
   const delivery = ++deliveries;
-  if (quick && message.transactionId.startsWith(quick))
-    return write({ id, event: 'message', delivery, message: messageFields(message) });
+  if (quick && message.transactionId.startsWith(quick)) {
+    write({ id, event: 'message', delivery, message: messageFields(message) });
+    return;
+  }
   const text = () => (message.jobCancelled ? 'job' : '');
   const reply = await new Promise<Reply>((resolve, reject) => {
     waitingHandlers.set(delivery, resolve);

@@ -41,7 +41,10 @@ export class PrefetchBuffer {
 
   /** Takes the jobs that a request has brought, if any. */
   receive(request: PrefetchRequest, jobs: Lease[]): void {
-    if (!this.#requests.delete(request)) return this.giveBack(jobs); // the buffer has been cleared meanwhile
+    if (!this.#requests.delete(request)) {
+      this.giveBack(jobs); // the buffer has been cleared meanwhile
+      return;
+    }
     this.#coming -= request.jobs;
     const startBy = Math.min(now() + MAX_WAIT_MS, request.deadline);
     for (const job of jobs) job.startBy = startBy;

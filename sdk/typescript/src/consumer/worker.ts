@@ -44,7 +44,10 @@ export class Worker<T> {
     const { buffer, backlog, acks } = this.parts;
     if (lease.startBy !== undefined) {
       for (let pause; (pause = pauseAfterBlock());) await pause;
-      if (now() > lease.startBy || this.context.shutdown.hasBegun()) return void buffer.clear(lease);
+      if (now() > lease.startBy || this.context.shutdown.hasBegun()) {
+        buffer.clear(lease);
+        return undefined;
+      }
     }
     const renewal = new Renewal(this.context, lease);
     const endBatch = backlog.begin(lease);
