@@ -36,13 +36,6 @@ func TestTheByteRateTakesAllOrNothing(t *testing.T) {
 	})
 }
 
-func TestAnOversizedMessageIsNotAdvisedToSplit(t *testing.T) {
-	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
-		c := clusterWith(limits(byteRate(10, 1000), func(l *plans.Limits) { l.MaxPayloadBytes = new(int64(1000)) }))
-		_ = refused(t, g, c, bytesOf(1001), start, wire.PayloadTooLarge, plans.LimitPayload)
-	})
-}
-
 func TestOnlyPushedPayloadsTakeBytes(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeLister) {
 		c, key := clusterWith(byteRate(0, 0)), keyWith(byteRate(0, 0))

@@ -131,7 +131,10 @@ func (c *cluster) override(t *testing.T, overrides string) {
 	if overrides == "" {
 		overrides = "{}"
 	}
-	c.exec(t, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb || $3::jsonb)`, c.id, unlimited, overrides)
+	// The database of an earlier release knows fewer limits.
+	const sql = `SELECT queengate.set_limit_override($1::uuid, jsonb_object_agg(key, value) || $3::jsonb) FROM jsonb_each($2::jsonb)
+		WHERE key IN (SELECT attname FROM pg_attribute WHERE attrelid = 'queengate.plans'::regclass)`
+	c.exec(t, sql, c.id, unlimited, overrides)
 }
 
 func (s *system) newKey(t *testing.T, cluster string, scopes []string) string {
