@@ -89,7 +89,7 @@ func (w *world) addTenant(ctx context.Context, slug string, requestsPerSecond in
 	if err != nil {
 		return nil, err
 	}
-	_, err = w.db.Exec(ctx, `SELECT queengate.set_limit_override($1, $2)`, made.ClusterID, override)
+	_, err = w.db.Exec(ctx, sqlOverride, made.ClusterID, override)
 	if err != nil {
 		return nil, err
 	}

@@ -125,16 +125,17 @@ const unlimited = `{"max_req_per_sec":null,"req_burst":null,"max_msgs_per_sec":n
 	"max_partitions_per_queue":null,"max_parked_pops":null,"max_payload_bytes":null,"max_batch_items":null,"max_body_bytes":null,
 	"max_retained_bytes":null,"max_retention_seconds":null,"monthly_msgs_quota":null,"max_bytes_per_sec":null,"bytes_burst":null}`
 
+// sqlUnlimitedBut lifts those limits of $2 that the database knows, which may be of an earlier release, and sets those of $3.
+const sqlUnlimitedBut = `SELECT queengate.set_limit_override($1::uuid, jsonb_object_agg(key, value) || $3::jsonb) FROM jsonb_each($2::jsonb)
+	WHERE key IN (SELECT attname FROM pg_attribute WHERE attrelid = 'queengate.plans'::regclass)`
+
 // override sets the limits of the cluster: unlimited but for the given ones.
 func (c *cluster) override(t *testing.T, overrides string) {
 	t.Helper()
 	if overrides == "" {
 		overrides = "{}"
 	}
-	// The database of an earlier release knows fewer limits.
-	const sql = `SELECT queengate.set_limit_override($1::uuid, jsonb_object_agg(key, value) || $3::jsonb) FROM jsonb_each($2::jsonb)
-		WHERE key IN (SELECT attname FROM pg_attribute WHERE attrelid = 'queengate.plans'::regclass)`
-	c.exec(t, sql, c.id, unlimited, overrides)
+	c.exec(t, sqlUnlimitedBut, c.id, unlimited, overrides)
 }
 
 func (s *system) newKey(t *testing.T, cluster string, scopes []string) string {
@@ -165,7 +166,7 @@ func (c *cluster) settle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.exec(t, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb)`, c.probe.cluster, unlimited)
+		c.exec(t, sqlUnlimitedBut, c.probe.cluster, unlimited, "{}")
 	})
 	probe := c.newKey(t, c.probe.cluster, []string{"read"})
 	testkit.Eventually(t, testkit.Patience, "the gateway to follow the control database", func() bool {

@@ -40,7 +40,9 @@ func startFleet(t *testing.T, spread int, o stack.Options) *fleet {
 	f := &fleet{t: t, db: db, stack: s, brokers: s.Brokers, gateways: s.Gateways, cluster: s.Cells[0].ClusterID, key: s.Cells[0].Key}
 	f.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: 60 * time.Second}
 	t.Cleanup(f.client.CloseIdleConnections)
-	_, err = db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, $2), queengate.set_cluster_spread($1::uuid, $3)`, f.cluster, unlimited, spread)
+	_, err = db.Exec(t.Context(), sqlUnlimitedBut, f.cluster, unlimited, "{}")
+	noError(t, err)
+	_, err = db.Exec(t.Context(), `SELECT queengate.set_cluster_spread($1::uuid, $2)`, f.cluster, spread)
 	noError(t, err)
 	s.Start(t)
 	return f

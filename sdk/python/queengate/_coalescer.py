@@ -24,8 +24,8 @@ class Coalescer(Generic[Call, Result]):
     """Sends a call at once, unless a request younger than 5 ms is under way. Calls that arrive meanwhile share the next.
 
     A distant or stalled request therefore holds later calls only briefly. `send` returns one result per call.
-    `on_abandoned` gets a call that is cancelled after its request has started, and the task of that request. With `spacing`, a request holds
-    later calls for that many seconds, however soon it ends.
+    `on_abandoned` gets a call that is cancelled after its request has started, and the task of that request.
+    With `spacing`, a request holds later calls for that many seconds, however soon it ends.
     """
 
     def __init__(self, send: Callable[[list[Call]], Awaitable[Sequence[Result]]], max_calls: int,

@@ -86,8 +86,13 @@ func (l *Lab) Override(ctx context.Context, t *Tenant, limits map[string]any) er
 	if err != nil {
 		return err
 	}
-	return l.Do(ctx, "SELECT queengate.set_limit_override($1, $2)", t.Cluster, string(text))
+	return l.Do(ctx, sqlOverride, t.Cluster, string(text))
 }
+
+// sqlOverride sets a cluster's limits. It does not lift those that the database of an earlier release lacks.
+const sqlOverride = `SELECT queengate.set_limit_override($1::uuid, coalesce(jsonb_object_agg(key, value), '{}'))
+	FROM jsonb_each($2::jsonb)
+	WHERE value <> 'null' OR key IN (SELECT attname FROM pg_attribute WHERE attrelid = 'queengate.plans'::regclass)`
 
 // IssueKey makes a key of a cluster and returns it with its id.
 func (l *Lab) IssueKey(ctx context.Context, t *Tenant, scopes ...string) (key, id string, err error) {
