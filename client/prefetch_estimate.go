@@ -13,7 +13,7 @@ const (
 	maxPrefetchPerWorker = 3
 	// prefetchPause follows a return, so that a mix of quick and slow jobs does not cause one after another.
 	prefetchPause = time.Second
-	// prefetchRoundTrips covers slow responses, and the time between two acks. With 1, handlers are idle for a tenth of the time.
+	// prefetchRoundTrips covers slow responses, and the time between two acks. TestPrefetchingKeepsQuickHandlersBusy fails with 1.
 	prefetchRoundTrips = 2
 )
 

@@ -16,7 +16,7 @@ from ._worker import Worker
 
 STOP_TIMEOUT = 20  # with _FINAL_ACK_SECONDS, below the 30 seconds after which Kubernetes kills a process
 
-_REST_SECONDS = 1  # for which a replaced worker is kept, because creating one costs about as much as a quick job
+_REST_SECONDS = 1  # for which a replaced worker is kept, because creating one per job costs much CPU time
 _FINAL_ACK_SECONDS = 5  # granted after the stop timeout
 _ABORT_AFTER = 1  # from a stop to the abort of open polls; a response on its way has a lease that must be released
 

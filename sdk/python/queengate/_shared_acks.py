@@ -17,7 +17,7 @@ from ._tokens import RecentToken
 
 _SHARE_ABOVE_WORKERS = 4
 _MIN_CALLS, _MAX_CALLS = 16, 128  # that fill a request; a response brings at most 128 leases
-_BACKGROUND_SPACING = 0.02  # seconds between the acks for which no worker waits; a request costs as much as five jobs
+_BACKGROUND_SPACING = 0.02  # seconds between the acks for which no worker waits, so that they share requests
 _SMALL_ACK = 8  # messages; a larger one is worth a request and a pop of its own
 _SKIPPED_POPS = 15  # after an empty one, because each pop is charged as a request
 
