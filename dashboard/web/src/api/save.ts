@@ -89,3 +89,20 @@ export const patchShown = <T extends object>(url: string, opened: T, patch: obje
     shown: fields(...Object.keys(patch), ...alsoShown),
     write: (version) => api.patch<T>(url, patch, version),
   });
+
+type Members = Partial<Record<string, unknown>>;
+
+/** The servers leave out a switch that is off. */
+const sameValue = (a: unknown = false, b: unknown = false) => a === b;
+
+/** Returns `edited`, but with the current value wherever the user has left the opened one as it was. Not for arrays. */
+export function rebase<T extends object>(edited: T, opened: object = {}, current: object = {}): T {
+  const entries = Object.entries(edited).map(([name, value]: [string, unknown]) => {
+    const before = (opened as Members)[name];
+    const now = (current as Members)[name];
+    if (!(value instanceof Object)) return [name, sameValue(value, before) ? now : value];
+    const absent = Object.fromEntries(Object.keys(now ?? {}).map((member) => [member, undefined]));
+    return [name, rebase({ ...absent, ...value }, before ?? {}, now ?? {})];
+  });
+  return Object.fromEntries(entries) as T;
+}

@@ -65,3 +65,22 @@ function canonical(text: string) {
 
 /** Whether two JSON texts have the same value. */
 export const sameJSON = (a: string | undefined, b: string) => a !== undefined && canonical(a) === canonical(b);
+
+/** Parses JSON that a user has typed. It refuses a key that an object has twice, since only the last would count. */
+export function parseTyped(text: string): unknown {
+  const value: unknown = JSON.parse(text);
+  const keysByDepth: Set<string>[] = [];
+  let previous = '';
+  for (const [t] of text.matchAll(token)) {
+    if (opens(t)) keysByDepth.push(new Set());
+    if (closes(t)) keysByDepth.pop();
+    if (t === ':') {
+      const key = JSON.parse(previous) as string;
+      const keys = keysByDepth.at(-1);
+      if (keys?.has(key)) throw new Error(`the key ${previous} occurs twice in one object. Keep only one of them.`);
+      keys?.add(key);
+    }
+    previous = t;
+  }
+  return value;
+}

@@ -1,5 +1,6 @@
 // Rewrites the servers' errors, which name JSON fields, with the labels that a form shows.
-import type { ApiError } from '../api/http';
+import { invalid, type ApiError } from '../api/http';
+import { amounts, type AmountKind } from '../lib/amounts';
 import { sentence } from '../lib/format';
 import { explainInvalid } from '../lib/validation';
 
@@ -38,9 +39,24 @@ function subjectOf(form: MaybeForm, field: string) {
 /** Matches a name such as jwks_url or leaseTime. It also matches quoted text, which is the user's and stays. */
 const quotedOrName = /"[^"]*"|(?<![\w.-])[a-z]+(?:_[a-z]+|[A-Z][a-z]+)+(?![\w-])/g;
 
+/** The queue API names the field of a range error only in its text, and gives the bounds without a unit. */
+const outOfRange = /^(\w+) must be (?:a whole number from )?(-?\d+)(?:…| to )(\d+)/;
+
+function explainRange(form: MaybeForm, message: string) {
+  const [, name = '', min, max] = outOfRange.exec(message) ?? [];
+  const label = labelOf(form, name);
+  if (!label) return undefined;
+  const { kind = 'count' } = (form?.elements.namedItem(name) as HTMLElement).dataset;
+  const { describe } = amounts[kind as AmountKind];
+  return invalid(name, `${label} must be between ${describe(Number(min))} and ${describe(Number(max))}.`);
+}
+
 export function inWordsOf(form: MaybeForm, error: ApiError): ApiError {
   const { field, status } = error;
   if (!status) return error;
+  error.message = error.message.replace(/^bad body: /, '');
+  const range = explainRange(form, error.message);
+  if (range) return range;
   if (field) error.message = explainInvalid(error.message, field, subjectOf(form, field));
   error.message = error.message.replace(quotedOrName, (word) => labelOf(form, word) ?? word);
   return error;

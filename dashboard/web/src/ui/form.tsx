@@ -1,10 +1,12 @@
-// Fields are uncontrolled: the browser holds their values, so polling never overwrites what the user types.
+// Fields are uncontrolled. A field follows its `initial` until the user changes it, and again once its form is reset.
+// So never give a form or a field a `key` that depends on the stored values: a poll would discard what was typed.
 import { createContext, type ComponentChildren, type InputHTMLAttributes, type RenderableProps } from 'preact';
-import { useContext, useEffect, useId, useRef, useState } from 'preact/hooks';
+import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { invalid, toApiError, type ApiError } from '../api/http';
 import { refresh } from '../api/query';
 import { amounts, type AmountKind } from '../lib/amounts';
 import { localTime, utc } from '../lib/format';
+import { parseTyped } from '../lib/json';
 import { readName, showName } from '../lib/names';
 import { route, setParams, useParams } from '../lib/router';
 import { noteTyping } from '../lib/settled';
@@ -87,14 +89,46 @@ export class Values extends FormData {
 
   json(name: string): unknown {
     try {
-      return JSON.parse(this.text(name));
+      return parseTyped(this.text(name));
     } catch (error) {
       throw invalid(name, `Invalid JSON in ${labelOf(this.form, name) ?? name}: ${toApiError(error).message}`);
     }
   }
+
+  /**
+   * Awaits the save of a form that stays on the page. The form then shows the stored values again, which may differ
+   * from the typed ones. An error gets this form's labels, even if a review dialog shows it.
+   */
+  async saved<T>(write: Promise<T>): Promise<T> {
+    try {
+      const result = await write;
+      this.form.reset();
+      return result;
+    } catch (failure) {
+      throw inWordsOf(this.form, toApiError(failure));
+    }
+  }
+}
+
+/** Enters a number into an AmountInput, as if the user had typed it. */
+export function enterAmount(form: HTMLFormElement | null, name: string, n: number) {
+  const input = form?.elements.namedItem(name) as HTMLInputElement;
+  input.value = amounts[input.dataset.kind as AmountKind].text(n);
+  input.dispatchEvent(new Event('input'));
 }
 
 const InvalidField = createContext<string | undefined>(undefined);
+
+/** Counts the resets of the nearest Form. */
+const Resets = createContext(0);
+
+/** Holds what the user has entered in a field since its form was last reset. */
+function useEntered() {
+  const resets = useContext(Resets);
+  const [entered, setEntered] = useState<{ resets: number; text: string }>();
+  const text = entered?.resets === resets ? entered.text : undefined;
+  return [text, (text: string) => setEntered({ resets, text })] as const;
+}
 
 export interface FormProps {
   submit: string;
@@ -109,6 +143,7 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
   const form = useRef<HTMLFormElement>(null);
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError>();
+  const [resets, setResets] = useState(0);
   useEffect(() => {
     form.current?.querySelector('[role=alert]')?.scrollIntoView({ block: 'nearest' });
     const control = form.current?.querySelector<HTMLElement>('[aria-invalid=true]');
@@ -129,12 +164,15 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
     <form
       ref={form}
       class="stack"
+      onReset={() => setResets(resets + 1)}
       onSubmit={(event) => {
         event.preventDefault();
         if (!busy) void run(new Values(event.currentTarget));
       }}
     >
-      <InvalidField.Provider value={controlName(form.current, error?.field)}>{children}</InvalidField.Provider>
+      <InvalidField.Provider value={controlName(form.current, error?.field)}>
+        <Resets.Provider value={resets}>{children}</Resets.Provider>
+      </InvalidField.Provider>
       <div class="form-actions">
         {error && <Failure error={error} />}
         {secondary}
@@ -204,10 +242,14 @@ export function AmountInput({
 }: FieldProps & AmountRules & { placeholder?: string }) {
   const [attributes, labelled] = useField(field);
   const initial = typeof field.initial === 'number' ? amounts[kind].text(field.initial) : (field.initial ?? '');
-  // While the field has the focus, a new `initial` would put its digits beside the next keystrokes.
-  const [initialAtFocus, setInitialAtFocus] = useState<string>();
-  const [typed, setTyped] = useState('');
-  const text = readName(typed);
+  const [typed, setTyped] = useEntered();
+  const follows = typed === undefined;
+  // Unless it is selected, a new value of a field that has the focus would stay beside the next keystrokes.
+  useLayoutEffect(() => {
+    const focused = document.activeElement;
+    if (follows && focused?.id === attributes.id) (focused as HTMLInputElement).select();
+  }, [initial, follows, attributes.id]);
+  const text = readName(typed ?? '');
   let understood = '';
   let problem: string | undefined;
   try {
@@ -224,9 +266,8 @@ export function AmountInput({
         autocomplete="off"
         spellcheck={false}
         placeholder={placeholder}
-        defaultValue={initialAtFocus ?? initial}
-        onFocus={() => setInitialAtFocus(initial)}
-        onBlur={() => setInitialAtFocus(undefined)}
+        defaultValue={initial}
+        data-kind={kind}
         onInput={(event) => setTyped(event.currentTarget.value)}
         {...attributes}
         aria-describedby={`${echo} ${attributes['aria-describedby'] ?? ''}`.trim()}
@@ -254,13 +295,13 @@ interface SelectProps extends FieldProps {
 
 export function Select(props: SelectProps) {
   const [attributes, labelled] = useField(props);
-  const [value, setValue] = useState(String(props.initial ?? Object.keys(props.options)[0]));
+  const [chosen, setChosen] = useEntered();
   return labelled(
     <select
       {...attributes}
-      value={props.value ?? value}
+      value={props.value ?? chosen ?? String(props.initial ?? Object.keys(props.options)[0])}
       onInput={(event) => {
-        setValue(event.currentTarget.value);
+        setChosen(event.currentTarget.value);
         props.onChange?.(event.currentTarget.value);
       }}
     >

@@ -69,11 +69,12 @@ function Delivery({ of }: { of: Settings }) {
 function Choices({ of }: { of: Settings }) {
   const cluster = currentCluster()?.slug;
   async function save(values: Values) {
-    await patchShown(url, of, {
+    const patch = {
       problems: values.has('problems'),
       ...(cluster && { muted: values.has('muted') }),
       ...(of.reads_billing && { billing: values.has('billing') }),
-    });
+    };
+    await values.saved(patchShown(url, of, patch));
     toast('Notifications saved');
     refresh();
   }

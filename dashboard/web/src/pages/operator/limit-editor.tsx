@@ -111,7 +111,8 @@ export function readSettings(values: Values, current: Settings, target: Target):
   for (const { name } of allLimits) {
     if (name) {
       const mode = values.optional(modeField(name));
-      modes[name] = target === 'plan' && mode === 'enforce' ? undefined : mode;
+      const isDefault = target === 'plan' && mode === 'enforce';
+      if (mode !== modes[name]) modes[name] = isDefault ? undefined : mode;
     }
   }
   return {

@@ -2,14 +2,13 @@
 import { api } from '../../api/client';
 import { admin, type Cluster, type EffectiveLimits, type Plan } from '../../api/control';
 import type { Suggestion } from '../../api/demand';
-import { etagOf } from '../../api/http';
 import { allLimits, limitField, limitOf, showLimit, type Level } from '../../api/limits';
-import { useQuery } from '../../api/query';
-import { patchShown } from '../../api/save';
+import { refresh, useQuery } from '../../api/query';
+import { patchShown, rebase } from '../../api/save';
 import { route } from '../../lib/router';
 import { Confirm, openDialog } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
-import { AmountInput, Form, type Values } from '../../ui/form';
+import { AmountInput, enterAmount, Form, type Values } from '../../ui/form';
 import { Changes } from '../../ui/table';
 import { describeSettings, differences, LimitEditor, readSettings, type Settings } from './limit-editor';
 import { checkPatch, PlanPreview } from './plan-preview';
@@ -21,13 +20,17 @@ const settingsOf = ({ overrides, modes, unbounded_retention, monthly_basis }: Cl
   monthly_basis,
 });
 
-/** Opens the preview of new overrides. */
-async function review(cluster: Cluster, next: Settings) {
-  const url = admin`/clusters/${cluster.slug}`;
+/** Applies the form's edits to the cluster as it is now, and opens the preview of the result. */
+async function review(slug: string, values: Values, opened: Partial<Settings>, edited: Partial<Settings>) {
+  const page = route.get();
+  const url = admin`/clusters/${slug}`;
+  const cluster = await api.get<Cluster>(url);
+  refresh(); // so that the form shows the overrides that the review is based on
+  const current = settingsOf(cluster);
+  const next = { ...current, ...rebase(edited, opened, current) };
   const { limits: overrides, ...policies } = next;
   const patch = { overrides, ...policies };
-  const changes = differences(describeSettings(settingsOf(cluster), 'overrides'), describeSettings(next, 'overrides'));
-  const page = route.get();
+  const changes = differences(describeSettings(current, 'overrides'), describeSettings(next, 'overrides'));
   await checkPatch(`${url}/preview`, patch);
   if (route.get() !== page) return;
   openDialog(
@@ -38,7 +41,7 @@ async function review(cluster: Cluster, next: Settings) {
       harmless
       submit="Save overrides"
       wide
-      onSubmit={() => patchShown(url, cluster, patch, 'plan').then(() => 'Overrides saved')}
+      onSubmit={() => values.saved(patchShown(url, cluster, patch, 'plan')).then(() => 'Overrides saved')}
     >
       <Changes of={changes} />
       <PlanPreview url={`${url}/preview`} patch={patch} />
@@ -52,9 +55,8 @@ export function Overrides({ cluster }: { cluster: Cluster }) {
     <Loaded query={useQuery<Plan>(admin`/plans/${cluster.plan}`)}>
       {(plan) => (
         <Form
-          key={etagOf(cluster)}
           submit="Review changes"
-          onSubmit={(values) => review(cluster, readSettings(values, current, 'overrides'))}
+          onSubmit={(values) => review(cluster.slug, values, current, readSettings(values, current, 'overrides'))}
         >
           <LimitEditor current={current} plan={plan} />
         </Form>
@@ -69,29 +71,35 @@ interface ChangeLimitProps {
   suggested?: Suggestion | null;
 }
 
-/** Changes one limit and its burst. A field follows the suggestion until the operator types in it. */
+/** Changes one limit and its burst. */
 export function ChangeLimit({ level, effective, suggested }: ChangeLimitProps) {
   const limit = limitOf(level);
   const fields = allLimits.filter((l) => l === limit || l.field === limit.burst);
   const overrideOf = (field: string) =>
     effective.overrides[field] === null ? 'unlimited' : effective.overrides[field];
-  async function submit(values: Values) {
+  function submit(values: Values) {
     const typed = Object.fromEntries(fields.map(({ field }) => [field, values.amount(field)]));
-    const page = route.get();
-    // The other overrides are read now, because the page may have been open for hours.
-    const cluster = await api.get<Cluster>(admin`/clusters/${effective.cluster}`);
-    if (route.get() === page)
-      await review(cluster, { ...settingsOf(cluster), limits: { ...cluster.overrides, ...typed } });
+    const limits = effective.overrides;
+    return review(effective.cluster, values, { limits }, { limits: { ...limits, ...typed } });
   }
+  function enter(form: HTMLFormElement | null, { rate, burst }: Suggestion) {
+    enterAmount(form, limit.field, rate);
+    if (limit.burst && burst) enterAmount(form, limit.burst, burst);
+  }
+  const suggest = suggested && (
+    <button type="button" onClick={(event) => enter(event.currentTarget.form, suggested)}>
+      Use suggestion
+    </button>
+  );
   return (
-    <Form key={fields.map(({ field }) => overrideOf(field)).join()} submit="Preview change" onSubmit={submit}>
+    <Form submit="Preview change" secondary={suggest} onSubmit={submit}>
       <div class="pair">
         {fields.map((l) => (
           <AmountInput
             key={l.field}
             {...limitField(l)}
             placeholder={l === limit ? `Plan: ${showLimit(l, effective.plan_limits[l.field])}` : 'As in the plan'}
-            initial={(l === limit ? suggested?.rate : suggested?.burst) ?? overrideOf(l.field)}
+            initial={overrideOf(l.field)}
           />
         ))}
       </div>

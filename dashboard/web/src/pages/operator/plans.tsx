@@ -2,12 +2,11 @@ import { Plus } from 'lucide-preact';
 import { describeFee } from '../../api/billing';
 import { api } from '../../api/client';
 import { admin, listAll, type Plan } from '../../api/control';
-import { etagOf } from '../../api/http';
 import { planLimits, showLimit } from '../../api/limits';
-import { useQuery } from '../../api/query';
-import { patchShown } from '../../api/save';
+import { refresh, useQuery } from '../../api/query';
+import { patchShown, rebase } from '../../api/save';
 import { plural } from '../../lib/format';
-import { href, navigate, useParams } from '../../lib/router';
+import { href, navigate, route, useParams } from '../../lib/router';
 import { Confirm, openDialog } from '../../ui/dialog';
 import { Loaded, toast } from '../../ui/feedback';
 import { Checkbox, Choices, Form, Input, Select, type Values } from '../../ui/form';
@@ -135,7 +134,7 @@ export function PlanEditor() {
     >
       {source ? (
         <Loaded query={query}>
-          {(plan) => <PlanForm key={etagOf(plan)} initial={plan} existing={id ? plan : undefined} />}
+          {(plan) => <PlanForm initial={plan} existing={id ? plan : undefined} />}
         </Loaded>
       ) : (
         <PlanForm initial={blank} />
@@ -175,19 +174,25 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
       toast('Plan created');
       return;
     }
-    const patch = { ...draft, replace_price: true }; // an emptied field is left out of the price
-    const changes = differences(describe(existing), describe(draft));
-    const preview = admin`/plans/${code}/preview`;
+    const page = route.get();
+    const url = admin`/plans/${code}`;
+    const current = await api.get<Plan>(url);
+    refresh(); // so that the form shows the plan that the review is based on
+    const next = rebase(draft, existing, current);
+    const patch = { ...next, replace_price: true }; // an emptied field is left out of the price
+    const changes = differences(describe(current), describe(next));
+    const preview = `${url}/preview`;
     await checkPatch(preview, patch);
+    if (route.get() !== page) return;
     openDialog(
       <Confirm
         title="Review changes"
         submit="Save plan"
         target={{ Plan: code }}
-        count={plural(existing.clusters, 'cluster')}
+        count={plural(current.clusters, 'cluster')}
         harmless
         wide
-        onSubmit={() => patchShown(admin`/plans/${code}`, existing, patch).then(() => 'Plan saved')}
+        onSubmit={() => values.saved(patchShown(url, current, patch)).then(() => 'Plan saved')}
       >
         <Changes of={changes} />
         <PlanPreview url={preview} patch={patch} />

@@ -107,7 +107,8 @@ export function Options({ detail }: { detail: QueueDetail }) {
     if (!changes.length) throw new Error('Nothing has changed.');
     async function save() {
       const changed = await withRetentionSwitch(queue, byName(changes));
-      const saved = await configureQueue(queue, { ...changed, dlqAfterMaxRetries: changed.deadLetterQueue }, detail);
+      const sent = { ...changed, dlqAfterMaxRetries: changed.deadLetterQueue };
+      const saved = await values.saved(configureQueue(queue, sent, detail));
       const adjusted = changes.filter((c) => saved.options[c.name] !== c.value);
       return [
         'Options saved',
@@ -142,10 +143,9 @@ export function Options({ detail }: { detail: QueueDetail }) {
   function field([name, label, { kind = 'count', hint } = {}]: Option) {
     const value = options[name];
     const props = { name, label, hint };
-    const key = `${name}=${show(value)}`; // resets the field when the stored value changes
-    if (typeof value === 'boolean') return <Checkbox key={key} {...props} initial={value} />;
-    if (typeof value === 'number') return <AmountInput key={key} {...props} kind={kind} required initial={value} />;
-    return <Input key={key} {...props} initial={value} />;
+    if (typeof value === 'boolean') return <Checkbox key={name} {...props} initial={value} />;
+    if (typeof value === 'number') return <AmountInput key={name} {...props} kind={kind} required initial={value} />;
+    return <Input key={name} {...props} initial={value} />;
   }
   return (
     <Card>
