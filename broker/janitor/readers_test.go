@@ -129,7 +129,7 @@ func TestReadersWithoutACursor(t *testing.T) {
 			var want int64
 			if c.reader != "" {
 				want, got["depth"] = 3, 0
-				_, err := w.EachDepth(ctx, q, c.reader, func(d store.PartitionDepth) { got["depth"] += d.Pending })
+				_, err := w.EachDepth(ctx, q, c.reader, 0, func(d store.PartitionDepth) { got["depth"] += d.Pending })
 				w.check(err)
 			}
 			w.turn()

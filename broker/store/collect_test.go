@@ -47,7 +47,7 @@ type groupDepth struct {
 }
 
 func depthOf(ctx context.Context, s *Store, q *Queue, group string) (d groupDepth, err error) {
-	d.Conflation, err = s.EachDepth(ctx, q, group, func(p PartitionDepth) { d.Partitions = append(d.Partitions, p) })
+	d.Conflation, err = s.EachDepth(ctx, q, group, 0, func(p PartitionDepth) { d.Partitions = append(d.Partitions, p) })
 	return d, err
 }
 

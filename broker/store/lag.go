@@ -141,51 +141,6 @@ func (s *Store) Groups(ctx context.Context, tenant uuid.UUID) ([]Group, error) {
 	return all, err
 }
 
-var (
-	// An unknown group counts as one that starts with the log. A queue without partitions has one row, for the conflation.
-	// OFFSET 0 keeps the planner from reading the cursors of the whole cell.
-	queueDepth = statement(`SELECT coalesce(r.conflation, false), p.name,
-    coalesce(c.pending, (SELECT n.pending FROM queen.group_counts(g.readers, NULL, p) n)), coalesce(c.running, 0), coalesce(c.retrying, 0)
-FROM (SELECT coalesce(array_agg(r), ARRAY[ROW($4::text, NULL, NULL, NULL, NULL)::queen.reader]) AS readers
-        FROM unnest(queen.queue_readers($2)) r WHERE r.consumer_group = $4::text) g
-LEFT JOIN queen.group_registrations r ON r.tenant_id = $1 AND r.queue = $3 AND r.consumer_group = $4
-LEFT JOIN queen.log_partitions p ON p.queue_id = $2 AND (SELECT queen.owns_queue($1, $2))
-LEFT JOIN LATERAL (
-    SELECT c.* FROM queen.log_consumers k, queen.own_job_counts(k, p, k.consumer_group, p.log_start) c
-     WHERE k.partition_id = p.id AND k.consumer_group = $4 OFFSET 0) c ON true
-ORDER BY p.name`)
-
-	slowestDepth = statement(`SELECT false, p.name, c.pending, c.slowest_running, c.slowest_retrying FROM ` + partitionsOfQueue + ` ORDER BY p.name`)
-)
-
-// PartitionDepth is what a group has to read in a partition.
-type PartitionDepth struct {
-	Partition  string
-	Pending    int64
-	Processing int64 // leased now, at most Pending
-	Retrying   int64 // pending, delivered before and not leased
-}
-
-// EachDepth calls each with what a group has to read in each partition of a queue, by name, and reports whether the group conflates.
-// The group "" stands for the slowest reader of each partition. One read, no lock. each must not block.
-func (s *Store) EachDepth(ctx context.Context, q *Queue, group string, each func(PartitionDepth)) (conflation bool, err error) {
-	sql, args := queueDepth, []any{q.Tenant, q.ID, q.Name, group}
-	if group == "" {
-		sql, args = slowestDepth, []any{q.ID, q.Tenant}
-	}
-	_, err = s.queryIn(ctx, q.Incarnation, "queue depth", sql, args, func(rows pgx.Rows) error {
-		var name *string
-		var d PartitionDepth
-		if err := rows.Scan(&conflation, &name, &d.Pending, &d.Processing, &d.Retrying); err != nil || name == nil {
-			return err
-		}
-		d.Partition = *name
-		each(d)
-		return nil
-	})
-	return conflation, err
-}
-
 func orZero(t *time.Time) time.Time {
 	if t == nil {
 		return time.Time{}

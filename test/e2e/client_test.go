@@ -132,7 +132,7 @@ func TestClientAgainstTheSystem(t *testing.T) {
 	if groups, err := c.Groups(ctx); err != nil || !slices.ContainsFunc(groups, func(g client.Group) bool { return g.Name == "billing" && g.Lag == n+1 }) {
 		t.Errorf("groups %+v, %v", groups, err)
 	}
-	if d, err := c.Depth(ctx, "orders", "billing"); err != nil || d.Pending != n+1 || d.Ready != n+1 ||
+	if d, err := c.Depth(ctx, "orders", "billing"); err != nil || d.Pending != n+1 || d.Ready != n+1 || d.Runnable != 1 ||
 		!slices.ContainsFunc(d.Partitions, func(p client.PartitionDepth) bool { return p.Name == "p" && p.Pending == n+1 }) {
 		t.Errorf("depth %+v, %v", d, err)
 	}

@@ -303,6 +303,7 @@ class Queue(_Handle, Generic[T]):
     configure = _blocking(AsyncQueue.configure)
     settings = _blocking(AsyncQueue.settings)
     depth = _blocking(AsyncQueue.depth)
+    runnable = _blocking(AsyncQueue.runnable)
     pause = _blocking(AsyncQueue.pause)
     resume = _blocking(AsyncQueue.resume)
 

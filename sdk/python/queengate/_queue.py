@@ -306,6 +306,11 @@ class AsyncQueue(Generic[T]):
         response = await self._transport.request("GET", path("resources", "queues", self.name, "depth", group=group))
         return int(response.body["pending"])
 
+    async def runnable(self, *, group: str | None = None) -> int:
+        """Returns how many of a group's jobs are running or could start. An ordered partition has at most one."""
+        response = await self._transport.request("GET", path("resources", "queues", self.name, "depth", group=group, limit=1))
+        return int(response.body["runnable"])
+
     def jobs(self) -> AsyncJobs:
         """Returns a handle that lists, retries and cancels the queue's jobs."""
         return AsyncJobs(self._transport, self.name)

@@ -236,7 +236,7 @@ class AsyncTest(unittest.IsolatedAsyncioTestCase):
             await hand_on(messages[0:3:2], "gap")
         self.assertFalse(await hand_on(messages[:3], "first"))
         self.assertTrue(await hand_on(messages[3:5], "first"))
-        self.assertEqual(await self.queue.depth(), 2)
+        self.assertEqual((await self.queue.depth(), await self.queue.runnable()), (2, 1))
         self.assertFalse(await hand_on(messages[:4:-1], "reversed"))
         self.assertEqual(await self.queue.depth(), 0)
         self.assertEqual([message.data for message in await output.pop(wait=PATIENCE)], [0, 1, 2, 6, 5])

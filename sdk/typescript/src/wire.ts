@@ -369,6 +369,7 @@ export interface ConfigureAnswer {
 
 export interface Depth {
   ready: number;
+  runnable: number;
 }
 
 export interface QueueDetail {
