@@ -66,7 +66,7 @@ func (c *Cluster) StorageBlocked() bool {
 	return limit != nil && c.StorageBlockLimit != nil && *c.StorageBlockLimit == *limit
 }
 
-// Scope is what an API key may do. It omits audit, audit:tenant, usage and billing, which the console API reads from the database.
+// Scope is what an API key may do. It omits members, audit, audit:tenant, usage and billing, which the console API reads from the database.
 type Scope uint8
 
 const (

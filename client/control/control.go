@@ -4,8 +4,8 @@
 //
 // Applications should use this package to administer the service, and package client to use queues.
 //
-// With a cluster's API key instead of an operator key, only [Client.EffectiveLimits] and the methods for API keys, webhooks, the
-// audit log, usage reports and billing work. Those need the scopes keys, webhooks, audit, usage and billing. The cluster is the
+// With a cluster's API key instead of an operator key, only [Client.EffectiveLimits] and the methods for refusals, findings, API keys,
+// members, webhooks, the audit log, usage reports and billing work. The last six need a scope of their own. The cluster is the
 // key's own, and may be given as "". The tenant must be "". With a token of the tenant's own issuer, only
 // [Client.EffectiveLimits] works.
 //
@@ -251,7 +251,7 @@ func consoleRoute(path string) (cluster, route string) {
 	}
 	route, rawQuery, _ := strings.Cut(path[1:], "?")
 	switch collection, _, _ := strings.Cut(route, "/"); collection {
-	case "audit", "usage", "statements", "cost":
+	case "audit", "usage", "statements", "cost", "refusals", "findings":
 		query, _ := url.ParseQuery(rawQuery) // this package has encoded it
 		cluster = query.Get("cluster")
 		if collection != "audit" { // there it also filters, since a key may read other clusters' entries

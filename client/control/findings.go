@@ -7,8 +7,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Findings lists the current problems of all clusters, worst first. Filters: tenant, cluster, kind, severity.
+// Findings lists the current problems of all clusters, or of an API key's own, worst first. Filters: tenant, cluster, kind, severity.
 func (c *Client) Findings(ctx context.Context, f Filter) iter.Seq2[wire.Finding, error] {
+	if c.isTenant() {
+		return list[wire.Finding](ctx, c, "/findings/all", f)
+	}
 	return list[wire.Finding](ctx, c, "/findings", f)
 }
 

@@ -48,6 +48,16 @@ func (c *Client) RevokeSessions(ctx context.Context, user string) error {
 	return c.act(ctx, http.MethodPost, path("users", user, "sessions", "revoke"))
 }
 
+// Members lists the people who have a role on a cluster. Filter: q.
+func (c *Client) Members(ctx context.Context, cluster string, f Filter) iter.Seq2[wire.Member, error] {
+	return list[wire.Member](ctx, c, path("clusters", cluster, "members"), f)
+}
+
+// Invites lists a cluster's pending invitations. Filter: q.
+func (c *Client) Invites(ctx context.Context, cluster string, f Filter) iter.Seq2[wire.Invite, error] {
+	return list[wire.Invite](ctx, c, path("clusters", cluster, "invites"), f)
+}
+
 // Invite invites someone to a cluster.
 func (c *Client) Invite(ctx context.Context, cluster string, in wire.InviteCreate) (wire.Invite, error) {
 	out, err := call[wire.Invite](ctx, c, http.MethodPost, path("clusters", cluster, "invites"), in)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,9 +24,12 @@ var (
 )
 
 func (a *app) findingsCommand() *cobra.Command {
-	const summary = "List what needs attention in all clusters, worst first"
-	cmd := findingTable.listCommand(a, summary, (*control.Client).Findings, "tenant", "cluster", "kind", "severity")
-	cmd.Use = "findings"
+	const summary = "List what needs attention, worst first; with an operator key, in all clusters"
+	filter := largePages()
+	cmd := command(a.adminOrTenant, "findings", summary, func(ctx context.Context, c *control.Client, _ []string) error {
+		return findingTable.printAll(a, c.Findings(ctx, filter))
+	})
+	filterFlags(cmd, filter, "tenant", "cluster", "kind", "severity")
 	return cmd
 }
 

@@ -113,7 +113,7 @@ func (a *app) createKeyCommand() *cobra.Command {
 		}, a.clusterNames())
 	f := cmd.Flags()
 	f.StringSliceVar(&in.Scopes, "scopes", []string{"produce", "consume", "read"},
-		"`list` of produce, consume, read, read:payload, admin, keys, webhooks, audit, audit:tenant, usage, billing")
+		"`list` of produce, consume, read, read:payload, admin, keys, members, webhooks, audit, audit:tenant, usage, billing")
 	restrictionFlags(f, &only)
 	f.Var(ifGiven(&in.ExpiresAt, parseFuture), "expires", expiresHelp)
 	f.StringSliceVar(&in.AllowedCIDRs, "cidr", nil, "`networks` that may use the key")

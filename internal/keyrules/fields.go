@@ -35,6 +35,8 @@ func CheckRestriction(field string, only *wire.Restriction, rights []string) *Vi
 		return nil
 	case slices.Contains(rights, "admin"):
 		return violation(field, "cannot be combined with the scope admin")
+	case slices.Contains(rights, "members"):
+		return violation(field, "cannot be combined with the scope members, which can give a person every right")
 	case slices.Contains(rights, "webhooks"):
 		return violation(field, "cannot be combined with the scope webhooks, whose events name all queues")
 	case HasScope(rights, "audit"), HasScope(rights, "usage"), HasScope(rights, "billing"):

@@ -90,6 +90,8 @@ type caller struct {
 	clusterKey bool         // key is an API key that may use this route
 	apiKey     *wire.APIKey // that key, on a route with keyManagers or keyScope
 
+	ownRequestsOnly bool // key may not read the whole cluster
+
 	token bool // the caller has a bearer token that may use this route; user and key are not set
 }
 
@@ -200,9 +202,11 @@ func (c *call) authenticateClusterKey(rt *route) error {
 	case rt.keyManagers && p.Key.Scopes.Has(plans.ScopeKeys):
 	case rt.keyScope != "": // see authorizeClusterKey
 	case rt.apiKeys:
-		if err := auth.Allow(snap, &p, own, wire.ClassRead); err != nil {
+		err := auth.Allow(snap, &p, own, wire.ClassRead)
+		if err != nil && !rt.ownRequests {
 			return err
 		}
+		c.caller.ownRequestsOnly = err != nil
 	default:
 		return wire.Errorf(wire.Forbidden, "managing keys needs the scope keys, which this API key lacks")
 	}

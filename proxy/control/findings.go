@@ -10,13 +10,17 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// findingRoutes show all clusters to an operator. They read what the monitor has stored, and send nothing to a broker.
+// findingRoutes show all clusters to an operator, and its own to a tenant. They read what the monitor has stored, and send nothing to a broker.
 func findingRoutes() []route {
+	docs := map[string]string{"kind": "One of " + strings.Join(findingKinds, ", ") + ".", "severity": "critical or warning."}
 	return []route{
 		{
-			method: "GET", admin: "/findings", scope: scopeUsage, query: paged("tenant", "cluster", "kind", "severity"),
-			parameterDocs: map[string]string{"kind": "One of " + strings.Join(findingKinds, ", ") + ".", "severity": "critical or warning."},
-			summary:       "List what needs attention in all clusters, worst first", handler: noBody(listFindings),
+			method: "GET", admin: "/findings", scope: scopeUsage, query: paged("tenant", "cluster", "kind", "severity"), parameterDocs: docs,
+			summary: "List what needs attention in all clusters, worst first", handler: noBody(listFindings),
+		},
+		{
+			method: "GET", console: "/findings/all", role: roleMember, apiKeys: true, query: paged("kind", "severity"), parameterDocs: docs,
+			summary: "List the cluster's findings as of the last check, worst first", handler: noBody(listFindings),
 		},
 		{
 			method: "GET", admin: "/backlogs", scope: scopeUsage, query: paged("tenant", "cluster"),
@@ -51,6 +55,12 @@ func listFindings(c *call) (page wire.List[wire.Finding], err error) {
 	}
 	if err := l.filterExistingOwners(c); err != nil {
 		return page, err
+	}
+	if c.console {
+		l.where("cluster_id = ?", c.cluster)
+	}
+	if c.caller.clusterKey { // it has the operator's reason, which may concern money
+		l.where("kind <> ?", findings.Status)
 	}
 	page, err = list[wire.Finding](c, l)
 	for i := range page.Items {

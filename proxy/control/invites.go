@@ -15,8 +15,11 @@ import (
 
 func inviteRoutes() []route {
 	return under("/clusters/{cluster}", scopeUsers, roleAdmin, []route{
-		{method: "GET", console: "/invites", summary: "List pending invitations", query: paged("q"), handler: noBody(listInvites)},
-		{method: "POST", console: "/invites", summary: "Invite a member", status: http.StatusCreated, handler: withBody(createInvite)},
+		{method: "GET", console: "/invites", summary: "List pending invitations", query: paged("q"), keyScope: "members", handler: noBody(listInvites)},
+		{
+			method: "POST", console: "/invites", summary: "Invite a member", status: http.StatusCreated, keyScope: "members",
+			handler: withBody(createInvite),
+		},
 		{method: "DELETE", console: "/invites/{invite}", summary: "Revoke an invitation", handler: noBody(revokeInvite)},
 	})
 }

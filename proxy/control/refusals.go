@@ -15,21 +15,25 @@ func refusalRoutes() []route {
 			summary: "List the refusals of the last 24 hours, newest first", handler: noBody(listRefusals),
 		},
 		{
-			method: "GET", console: "/refusals", role: roleMember, query: paged("limit_name"),
+			method: "GET", console: "/refusals", role: roleMember, apiKeys: true, query: paged("limit_name"),
 			summary: "List the cluster's refusals of the last 24 hours, newest first", handler: noBody(listRefusals),
 		},
 		{
 			method: "GET", admin: "/refusals/{request_id}", scope: scopeClusters, orScope: scopeUsage, console: "/refusals/{request_id}", role: roleMember,
-			summary: "Explain a request that was refused in the last 24 hours", handler: noBody(getRefusal),
+			summary: "Explain a request that was refused in the last 24 hours", apiKeys: true, ownRequests: true, handler: noBody(getRefusal),
 		},
 	}
 }
 
 func getRefusal(c *call) (wire.Refusal, error) {
 	r, err := c.api.refusals.Find(c.ctx, asID(strings.TrimSpace(c.r.PathValue("request_id"))), c.cluster, time.Now())
-	if err == nil {
-		err = newAdvisor(c).Advise(c.ctx, &r)
+	if err != nil {
+		return r, err
 	}
+	if c.caller.ownRequestsOnly && (r.Key == nil || r.Key.ID != c.caller.key) {
+		return wire.Refusal{}, wire.Errorf(wire.Forbidden, "this request had another credential; use that, or an unrestricted key with the scope read")
+	}
+	err = newAdvisor(c).Advise(c.ctx, &r)
 	return r, err
 }
 

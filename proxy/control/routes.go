@@ -74,6 +74,8 @@ type route struct {
 	text string
 	// apiKeys opens a console route to the cluster's API keys that have the read scope.
 	apiKeys bool
+	// ownRequests opens a route with apiKeys to the cluster's other API keys too. Its handler must respect caller.ownRequestsOnly.
+	ownRequests bool
 	// tokens opens a console route to bearer tokens that may read the whole cluster.
 	tokens bool
 	// keyManagers opens a console route to the cluster's API keys that have the keys scope.

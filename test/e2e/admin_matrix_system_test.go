@@ -81,6 +81,7 @@ func newMatrix(t *testing.T) *matrix {
 	add("revoked key", op.with(key(revoked.text("key"))))
 	add("cluster key", clusterKey, "key")
 	add("key manager", op.usingNewKey(own, `"scopes": ["keys", "read"]`), "key", "keys")
+	add("member manager", op.usingNewKey(own, `"scopes": ["members", "read"]`), "key", "members")
 	add("webhook manager", op.usingNewKey(own, `"scopes": ["webhooks", "read"]`), "key", "webhooks")
 	for _, scope := range []string{"audit", "usage", "billing"} {
 		add(scope+" reader", op.usingNewKey(own, `"scopes": ["read", "`+scope+`"]`), "key", "qk-"+scope)

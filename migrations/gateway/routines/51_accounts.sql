@@ -64,6 +64,23 @@ AS $$
         WHERE id = p_key AND revoked_at IS NULL AND coalesce(expires_at > now(), true) AND 'users' = ANY (scopes))
 $$;
 
+-- key_manages_members reports whether an API key of the cluster is valid now and has the members scope.
+CREATE OR REPLACE FUNCTION queengate.key_manages_members(p_key uuid, p_cluster uuid) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.api_keys WHERE id = p_key AND cluster_id = p_cluster
+        AND revoked_at IS NULL AND coalesce(expires_at > now(), true) AND 'members' = ANY (scopes))
+$$;
+
+-- tenant_key returns p_key if it is a cluster's API key. Such a key counts as a tenant admin wherever it is shown a link.
+CREATE OR REPLACE FUNCTION queengate.tenant_key(p_key uuid) RETURNS uuid
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT id FROM queengate.api_keys WHERE id = p_key
+$$;
+
 -- limited_key returns p_key if that operator key lacks a scope. A key with all scopes equals an operator.
 CREATE OR REPLACE FUNCTION queengate.limited_key(p_key uuid) RETURNS uuid
 LANGUAGE sql STABLE

@@ -16,6 +16,7 @@ LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT p_link.expires_at > now() AND CASE
+        WHEN queengate.key_manages_members(p_link.issued_by_key, p_link.cluster_id) THEN true
         WHEN p_link.issued_by_key IS NOT NULL THEN queengate.key_manages_users(p_link.issued_by_key)
             AND NOT (queengate.is_operator(p_link.user_id) AND queengate.limited_key(p_link.issued_by_key) IS NOT NULL)
         WHEN p_link.issued_by IS NULL THEN true
@@ -25,12 +26,12 @@ AS $$
             WHERE c.id = p_link.cluster_id AND 'deleting' IN (c.status, t.status))
 $$;
 
--- link_exposed_to returns the tenant admin or limited operator key that was shown the link, if any.
+-- link_exposed_to returns the tenant admin, API key or limited operator key that was shown the link, if any.
 CREATE OR REPLACE FUNCTION queengate.link_exposed_to(p_link queengate.login_links) RETURNS uuid
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT coalesce(p_link.issued_by, queengate.limited_key(p_link.issued_by_key))
+    SELECT coalesce(p_link.issued_by, queengate.tenant_key(p_link.issued_by_key), queengate.limited_key(p_link.issued_by_key))
     WHERE NOT p_link.mailed AND NOT queengate.is_operator(p_link.issued_by)
 $$;
 
@@ -40,7 +41,8 @@ CREATE OR REPLACE FUNCTION queengate.link_issuer(p_link queengate.login_links) R
 LANGUAGE sql STABLE
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT CASE WHEN p_link.issued_by_key IS NOT NULL THEN 'the operator' ELSE (
+    SELECT CASE WHEN queengate.tenant_key(p_link.issued_by_key) IS NOT NULL THEN 'an admin'
+        WHEN p_link.issued_by_key IS NOT NULL THEN 'the operator' ELSE (
         SELECT CASE WHEN u.is_operator THEN 'the operator' WHEN queengate.email_unconfirmed(u) THEN 'an admin' ELSE u.email::text END
         FROM queengate.users u WHERE u.id = p_link.issued_by) END
 $$;
@@ -61,15 +63,16 @@ BEGIN
 END
 $$;
 
--- limit_links bounds the rows and the email that a tenant's admins can cause.
+-- limit_links bounds the rows and the email that a tenant's admins and API keys can cause.
 CREATE OR REPLACE FUNCTION queengate.limit_links(p_tenant uuid, p_issuer uuid) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     IF p_issuer IS NOT NULL AND NOT queengate.is_operator(p_issuer) AND (
-        SELECT count(*) FROM queengate.operations WHERE tenant_id = p_tenant AND at > now() - interval '1 hour'
-            AND actor = 'user' AND action IN ('member_invited', 'password_reset_issued')) >= 200 THEN
+        SELECT count(*) FROM queengate.operations o WHERE tenant_id = p_tenant AND at > now() - interval '1 hour'
+            AND action IN ('member_invited', 'password_reset_issued')
+            AND (actor = 'user' OR actor_id IN (SELECT k.id::text FROM queengate.api_keys k WHERE k.cluster_id = o.cluster_id))) >= 200 THEN
         RAISE EXCEPTION 'a tenant can issue 200 invitations and reset links per hour; try again later'
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
@@ -89,7 +92,7 @@ DECLARE
 BEGIN
     PERFORM queengate.lock_changes();
     v_tenant := (queengate.cluster(p_cluster)).tenant_id;
-    PERFORM queengate.limit_links(v_tenant, p_issuer);
+    PERFORM queengate.limit_links(v_tenant, coalesce(p_issuer, queengate.tenant_key(p_issuer_key)));
     DELETE FROM queengate.login_links WHERE cluster_id = p_cluster AND email = queengate.stored_email(p_email);
     INSERT INTO queengate.login_links (token_hash, email, cluster_id, role, issued_by, issued_by_key, expires_at)
         VALUES (p_token_hash, queengate.stored_email(p_email), p_cluster, p_role, p_issuer, p_issuer_key, now() + p_ttl) RETURNING * INTO v_link;

@@ -15,7 +15,8 @@ AS $$
             WHERE user_id = p_user AND c.id = p_cluster)
         OR NOT EXISTS (SELECT FROM queengate.users u, unnest(queengate.password_holders(u)) holder
             WHERE u.id = p_user
-                AND (p_cluster IS NULL OR NOT (queengate.administers(holder, p_cluster) OR queengate.key_manages_users(holder))))
+                AND (p_cluster IS NULL OR NOT (queengate.administers(holder, p_cluster) OR queengate.key_manages_users(holder)
+                    OR queengate.key_manages_members(holder, p_cluster))))
 $$;
 
 CREATE OR REPLACE FUNCTION queengate.check_grant() RETURNS trigger

@@ -6,7 +6,7 @@ LANGUAGE plpgsql IMMUTABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    c_known CONSTANT text[] := '{produce,consume,admin,read,read:payload,keys,webhooks,audit,audit:tenant,usage,billing}';
+    c_known CONSTANT text[] := '{produce,consume,admin,read,read:payload,keys,members,webhooks,audit,audit:tenant,usage,billing}';
 BEGIN
     IF coalesce(cardinality(p_scopes), 0) = 0 OR NOT p_scopes <@ c_known THEN
         RAISE EXCEPTION 'scopes must be some of %, not %', array_to_string(c_known, ', '), p_scopes
@@ -16,7 +16,7 @@ BEGIN
 END
 $$;
 
--- check_scope_grant refuses scopes that read more than the acting user or operator key may.
+-- check_scope_grant refuses scopes that allow more than the acting user or operator key may.
 -- Gateways compare an acting API key's scopes themselves.
 CREATE OR REPLACE FUNCTION queengate.check_scope_grant(p_scopes text[]) RETURNS void
 LANGUAGE plpgsql STABLE
@@ -26,12 +26,13 @@ DECLARE
     v_actor   text := nullif(current_setting('queengate.actor_id', true), '');
     v_refusal text;
 BEGIN
-    IF NOT p_scopes && '{audit,audit:tenant,usage,billing}' THEN
+    IF NOT p_scopes && '{members,audit,audit:tenant,usage,billing}' THEN
         RETURN;
     ELSIF NOT queengate.actor_is_tenant_user() THEN
         SELECT format('granting %s needs an operator key with the scope %s', granted, needed) INTO v_refusal
         FROM queengate.operator_keys k,
-            (VALUES ('audit', 'audit'), ('audit:tenant', 'audit'), ('usage', 'usage'), ('billing', 'usage')) s (granted, needed)
+            (VALUES ('members', 'users'), ('audit', 'audit'), ('audit:tenant', 'audit'), ('usage', 'usage'), ('billing', 'usage'))
+                s (granted, needed)
         WHERE k.id::text = v_actor AND granted = ANY (p_scopes) AND needed <> ALL (k.scopes);
     ELSIF 'billing' = ANY (p_scopes) AND NOT queengate.manages_billing(v_actor::uuid) THEN
         v_refusal := 'only someone who may read statements can create or rotate a key with the scope billing';

@@ -9,6 +9,7 @@ const allScopes = {
   'read:payload': 'Also read payloads',
   admin: 'Configure and delete queues',
   keys: 'Manage keys that have no more rights than this one',
+  members: 'Invite people and set their roles, including admin',
   webhooks: "Manage the cluster's webhooks",
   audit: "Read the cluster's audit log",
   'audit:tenant': 'Also read logins and the entries of all other clusters',
@@ -36,7 +37,7 @@ export function ScopeFields({ initial = 'Produce and consume' }: { initial?: Pre
   const [choice, setChoice] = useState({ name: initial as string, scopes: presets[initial].scopes });
   const options = {
     ...presets,
-    Custom: { scopes: choice.scopes, hint: 'Choose scopes, also for keys, webhooks, audit and billing.' },
+    Custom: { scopes: choice.scopes, hint: 'Choose scopes, also for keys, members, webhooks, audit and billing.' },
   };
   return (
     <>

@@ -35,6 +35,7 @@ function restrictedCommand(key: string, scopes: string[], only: Restriction) {
 /** A route of the console API for each scope that opens no queue route. */
 const consoleRoutes: Record<string, string> = {
   keys: 'keys',
+  members: 'members',
   webhooks: 'webhooks',
   audit: 'audit',
   'audit:tenant': 'audit',
