@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,10 +22,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const (
-	exportHelp      = "Print plans, tenants, issuers, clusters and their contents as YAML"
-	clusterPartHelp = "only the queues, schedules and keys of this `cluster`"
-)
+const exportHelp = "Print plans, tenants, issuers, clusters and their contents as YAML"
 
 // fileFlags are the flags that apply and diff share.
 type fileFlags struct {
@@ -35,8 +33,8 @@ type fileFlags struct {
 
 func (f *fileFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVarP(&f.paths, "file", "f", nil, "YAML `file`, or - for standard input (repeatable)")
-	cmd.Flags().StringVar(&f.cluster, "cluster", "", clusterPartHelp)
-	cmd.Flags().StringSliceVar(&f.skip, "skip", nil, "leave out these `lists` of all clusters: queues, schedules or keys")
+	cmd.Flags().StringVar(&f.cluster, "cluster", "", "only the lists of this `cluster`, which also stands for a missing slug")
+	cmd.Flags().StringSliceVar(&f.skip, "skip", nil, "leave out these `lists` of all clusters: queues, schedules, keys or members")
 	must(cmd.MarkFlagRequired("file"))
 }
 
@@ -53,7 +51,7 @@ func (a *app) exportCommand() *cobra.Command {
 			}
 			return document.Incomplete
 		})
-	cmd.Flags().StringVar(&cluster, "cluster", "", clusterPartHelp)
+	cmd.Flags().StringVar(&cluster, "cluster", "", "only the queues, schedules and keys of this `cluster`")
 	cmd.Flags().BoolVar(&exact, "exact", false, "write a file with 'exact: true', which leaves out defaults")
 	return cmd
 }
@@ -97,7 +95,8 @@ func (a *app) applyCommand() *cobra.Command {
 		return a.apply(ctx, changes, secretsFile)
 	})
 	files.register(cmd)
-	cmd.Flags().StringVar(&secretsFile, "secrets-file", "", "append new keys' secrets to this `file` as JSON Lines; needed without a terminal")
+	cmd.Flags().StringVar(&secretsFile, "secrets-file", "",
+		"append new keys' secrets and invitations' links to this `file` as JSON Lines; needed without a terminal")
 	return cmd
 }
 
@@ -146,6 +145,12 @@ func clusterTokens(api *control.Client, cluster, scope string) func(context.Cont
 
 func (a *app) diff(ctx context.Context, s *manifest.Server, files fileFlags) ([]*manifest.Change, error) {
 	var wanted manifest.File
+	switch {
+	case files.cluster != "":
+		wanted.OwnCluster = func() (string, error) { return files.cluster, nil }
+	case s.APIKey != "":
+		wanted.OwnCluster = sync.OnceValues(func() (string, error) { return s.OwnCluster(ctx) })
+	}
 	err := a.eachDocument(files.paths, wanted.Add)
 	if err == nil && files.cluster != "" {
 		err = wanted.Select(files.cluster)
@@ -207,7 +212,7 @@ func (a *app) confirmRisks(changes []*manifest.Change) error {
 	return a.confirm("change "+strings.Join(risky, "; and "), "apply")
 }
 
-// deliverSecret writes the secret of a new key, if c has one, to a file or else to standard output.
+// deliverSecret writes the secret of a new key or invitation, if c has one, to a file or else to standard output.
 func (a *app) deliverSecret(c *manifest.Change, file *os.File) (err error) {
 	switch {
 	case c.Secret == "":
@@ -217,10 +222,13 @@ func (a *app) deliverSecret(c *manifest.Change, file *os.File) (err error) {
 	case !a.json:
 		err = a.printf(nil, "Secret of %s, shown only once: %s", c, c.Secret)
 	}
-	if err != nil {
-		return fmt.Errorf("cannot write the secret of %s: %w; get another with 'queenctl keys rotate %s %s'", c, err, c.Cluster, c.PublicID)
+	switch {
+	case err == nil:
+		return nil
+	case c.PublicID == "":
+		return fmt.Errorf("cannot write the link of %s: %w; invite them again in the dashboard", c, err)
 	}
-	return nil
+	return fmt.Errorf("cannot write the secret of %s: %w; get another with 'queenctl keys rotate %s %s'", c, err, c.Cluster, c.PublicID)
 }
 
 func (a *app) printChanges(changes []*manifest.Change) error {

@@ -83,7 +83,7 @@ func (a *app) diffPlans(ctx context.Context, c *control.Client, files ...string)
 		if loss := change.FeatureLoss(ctx, c); loss != "" {
 			a.notef("Warning: the change to plan %s %s.", change.Code, loss)
 		}
-		change.WarnOfOmittedModes(ctx, c, a.notef)
+		change.WarnOfOmissions(ctx, c, a.notef)
 	}
 	return changes, a.printPlanChanges(changes)
 }

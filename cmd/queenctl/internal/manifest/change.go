@@ -16,7 +16,7 @@ import (
 type Change struct {
 	Kind    string            `json:"kind"`
 	Tenant  string            `json:"tenant,omitempty"`  // of an issuer
-	Cluster string            `json:"cluster,omitempty"` // of a queue, schedule or key
+	Cluster string            `json:"cluster,omitempty"` // of a queue, schedule, key or member
 	Name    string            `json:"name"`
 	New     bool              `json:"new"`
 	Fields  []FieldChange     `json:"fields,omitempty"`
@@ -29,7 +29,7 @@ type Change struct {
 
 	Applied  bool   `json:"applied"`
 	PublicID string `json:"public_id,omitempty"` // of a key that is unlisted, or that Apply has created
-	Secret   string `json:"secret,omitempty"`
+	Secret   string `json:"secret,omitempty"`    // of a new key, or the link of an invitation that was not mailed
 
 	at           source
 	write        func(context.Context) error
@@ -41,8 +41,10 @@ func (c *Change) String() string {
 	return c.Kind + " " + strings.TrimPrefix(cmp.Or(c.Cluster, c.Tenant)+"/"+c.Name, "/")
 }
 
-// CreatesSecret reports whether Apply will set Secret.
-func (c *Change) CreatesSecret() bool { return c.Kind == keyKind.name && c.New }
+// CreatesSecret reports whether Apply may set Secret.
+func (c *Change) CreatesSecret() bool {
+	return c.New && (c.Kind == keyKind.name || c.Kind == memberKind.name)
+}
 
 // WithholdPayloads makes changes show only the size of each schedule's payload.
 func WithholdPayloads(changes []*Change) {
@@ -128,11 +130,11 @@ func (c *Change) riskUnlessHarmless() {
 }
 
 // Unresolved returns an error if some objects could not be compared or saved, or, after an apply, if some were blocked.
-// An unlisted schedule, key or active issuer counts as blocked, because it keeps firing or granting access.
+// An unlisted schedule, key, member or active issuer counts as blocked, because it keeps firing or granting access.
 func Unresolved(changes []*Change, applied bool) error {
 	var names []string
 	for _, c := range changes {
-		stillActive := c.Unlisted && (c.Kind == scheduleKind.name || c.Kind == keyKind.name || c.grantsAccess)
+		stillActive := c.Unlisted && (c.Kind == scheduleKind.name || c.Kind == keyKind.name || c.Kind == memberKind.name || c.grantsAccess)
 		if c.Error != "" || applied && (c.Blocked != "" || stillActive) {
 			names = append(names, c.String())
 		}

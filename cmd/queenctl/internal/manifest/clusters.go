@@ -33,6 +33,7 @@ var clusterKind = &kind{"cluster", field{"slug", readSlug}, []field{
 	{"queues", keepNode},
 	{"schedules", keepNode},
 	{"keys", keepNode},
+	{"members", keepNode},
 }, []string{"tenant", "plan"}}
 
 func clusterDefaults() values {

@@ -121,8 +121,11 @@ func (d *differ) asTenant(ctx context.Context, f *File) error {
 		return err
 	}
 	if other := f.beyond(own.Cluster); other != nil {
-		return other.errorf("", "needs an operator key; this credential is for the queues, schedules and keys of %s, "+
-			"which --cluster %[1]s selects", own.Cluster)
+		advice := "which --cluster " + own.Cluster + " selects"
+		if f.bySlug[own.Cluster] == nil {
+			advice = "which an entry without a slug describes"
+		}
+		return other.errorf("", "needs an operator key; this credential is for the queues, schedules and keys of %s, %s", own.Cluster, advice)
 	}
 	return d.diffContents(ctx, f.bySlug[own.Cluster], currentTerms(own))
 }
@@ -150,6 +153,12 @@ func (d *differ) blockIfTrouble(c *Change, err error) error {
 	return nil
 }
 
+// OwnCluster returns the slug of the cluster that APIKey belongs to.
+func (s *Server) OwnCluster(ctx context.Context) (string, error) {
+	own, err := s.ownCluster(ctx)
+	return own.Cluster, err
+}
+
 func (s *Server) ownCluster(ctx context.Context) (wire.EffectiveLimits, error) {
 	own, err := s.Control.EffectiveLimits(ctx, "")
 	if status(err) == http.StatusNotFound {
@@ -166,7 +175,10 @@ func (d *differ) diffContents(ctx context.Context, c *clusterSpec, t terms) erro
 	if t.restoring {
 		d.enforcePlan(c, t)
 	}
-	return d.contain(c.entry, d.diffKeys(ctx, c, t))
+	if err := d.contain(c.entry, d.diffKeys(ctx, c, t)); err != nil {
+		return err
+	}
+	return d.contain(c.entry, d.diffMembers(ctx, c, t))
 }
 
 func (d *differ) diffQueuesAndSchedules(ctx context.Context, c *clusterSpec, t terms) error {

@@ -144,7 +144,7 @@ func (e *entry) read() error {
 	if name, err := findUnknown(nodes, known); err != nil {
 		return e.wrap(name, err)
 	}
-	if e.name == "" && k.id.name != "" {
+	if e.name == "" && k.id.name != "" && k != clusterKind { // see File.OwnCluster
 		return e.errorf(k.id.name, "missing")
 	}
 	return nil

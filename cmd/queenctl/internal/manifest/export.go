@@ -122,7 +122,7 @@ func (x *exporter) contents(ctx context.Context, cluster string, t terms) (_ val
 		schedules []object
 		lacking   []string
 	)
-	for _, k := range contentKinds {
+	for _, k := range []*kind{queueKind, scheduleKind, keyKind} { // applying members elsewhere would invite them there
 		var objects []object
 		var err error
 		switch {

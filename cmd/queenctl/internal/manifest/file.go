@@ -19,6 +19,9 @@ import (
 
 // File is the content of one or more configuration files. The zero value is empty.
 type File struct {
+	// OwnCluster returns the slug for the clusters that have none. If it is nil, every cluster needs a slug.
+	OwnCluster func() (string, error)
+
 	plans    []planSpec
 	tenants  []*tenantSpec
 	clusters []*clusterSpec // in the order of the files
@@ -68,6 +71,7 @@ func (c *completeLists) add(at source, field func(name string) *yaml.Node, lists
 			level = ignored
 		case field(list) != nil:
 			level = written
+		case list == "members": // people also join through the dashboard, so only a written list describes them
 		case at.exact, list == "schedules" && field("queues") != nil: // or the revert of a first schedule would go unseen
 			level = omitted
 		case list == "keys":
@@ -81,7 +85,7 @@ func (c *completeLists) add(at source, field func(name string) *yaml.Node, lists
 const ignoreUnlisted = "ignore_unlisted"
 
 // contentKinds are the objects that belong to a cluster's tenant.
-var contentKinds = []*kind{queueKind, scheduleKind, keyKind}
+var contentKinds = []*kind{queueKind, scheduleKind, keyKind, memberKind}
 
 // document is one YAML document. Plans are decoded by the YAML library, and everything else from the nodes.
 type document struct {
@@ -181,6 +185,9 @@ func (f *File) define(id [4]string, at source) error {
 
 // addCluster leaves only the cluster's own settings in e.
 func (f *File) addCluster(e *entry) error {
+	if err := f.fillSlug(e); err != nil {
+		return err
+	}
 	c := f.bySlug[e.name]
 	if c == nil {
 		c = &clusterSpec{entry: e, contents: map[*kind][]*entry{}}
@@ -190,7 +197,7 @@ func (f *File) addCluster(e *entry) error {
 		n, _ := e.values[name].(*yaml.Node)
 		return n
 	}
-	if err := c.complete.add(e.source, field, "queues", "schedules", "keys"); err != nil {
+	if err := c.complete.add(e.source, field, "queues", "schedules", "keys", "members"); err != nil {
 		return err
 	}
 	delete(e.values, ignoreUnlisted)
@@ -217,6 +224,20 @@ func (f *File) addCluster(e *entry) error {
 	return cmp.Or(e.require(), f.define(e.id(), e.source))
 }
 
+func (f *File) fillSlug(e *entry) (err error) {
+	if e.name != "" {
+		return nil
+	}
+	if f.OwnCluster == nil {
+		return e.errorf("slug", "missing; add it, pass --cluster SLUG, or use the cluster's API key instead of an operator key")
+	}
+	if e.name, err = f.OwnCluster(); err != nil {
+		return e.wrap("", err)
+	}
+	e.label += " " + e.name
+	return nil
+}
+
 func (f *File) appendCluster(c *clusterSpec) {
 	if f.bySlug == nil {
 		f.bySlug = map[string]*clusterSpec{}
@@ -225,11 +246,11 @@ func (f *File) appendCluster(c *clusterSpec) {
 	f.bySlug[c.name] = c
 }
 
-// Select drops everything but the queues, schedules and keys of one cluster.
+// Select drops everything but the queues, schedules, keys and members of one cluster.
 func (f *File) Select(slug string) error {
 	c := f.bySlug[slug]
 	if c == nil {
-		return fmt.Errorf("the configuration has no cluster %q", slug)
+		return fmt.Errorf("the configuration has no cluster %q; an entry without a slug fits every cluster", slug)
 	}
 	c.values = nil
 	*f = File{}
@@ -237,11 +258,11 @@ func (f *File) Select(slug string) error {
 	return nil
 }
 
-// Skip drops the queues, schedules or keys of all clusters.
+// Skip drops the queues, schedules, keys or members of all clusters.
 func (f *File) Skip(list string) error {
 	i := slices.IndexFunc(contentKinds, func(k *kind) bool { return k.plural() == list })
 	if i < 0 {
-		return fmt.Errorf("cannot skip %q: want queues, schedules or keys", list)
+		return fmt.Errorf("cannot skip %q: want queues, schedules, keys or members", list)
 	}
 	for _, c := range f.clusters {
 		delete(c.contents, contentKinds[i])

@@ -32,7 +32,7 @@ func overLimit(c *clusterSpec, k *kind, existing []string, t terms) map[*entry]e
 	return refused
 }
 
-// reportUnlisted adds the queues or schedules that the file lacks.
+// reportUnlisted adds the queues, schedules or members that the file lacks.
 func (d *differ) reportUnlisted(c *clusterSpec, k *kind, names []string) {
 	if c.complete.has(k.plural()) {
 		for _, name := range names {

@@ -130,7 +130,7 @@ func (d *differ) addPlan(ctx context.Context, p PlanChange) {
 	if loss := p.FeatureLoss(ctx, d.Control); loss != "" {
 		c.riskf("%s", loss)
 	}
-	p.WarnOfOmittedModes(ctx, d.Control, d.Notef)
+	p.WarnOfOmissions(ctx, d.Control, d.Notef)
 	if p.Clusters > 0 {
 		c.addPreview(p.Preview)
 	}
@@ -234,9 +234,13 @@ func (change PlanChange) FeatureLoss(ctx context.Context, c *control.Client) str
 	return fmt.Sprintf("switches off %s, so such requests get 403 on %s", strings.Join(lost, ", "), cmp.Or(abbreviate(names), "all its clusters"))
 }
 
-// WarnOfOmittedModes reports each limit that would be enforced only because the file leaves out its mode, with the clusters that
-// have no mode of their own for it.
-func (change PlanChange) WarnOfOmittedModes(ctx context.Context, c *control.Client, notef func(string, ...any)) {
+// WarnOfOmissions reports a new plan without features. It also reports each limit that would be enforced only because the file
+// leaves out its mode, with the clusters that have no mode of their own for it.
+func (change PlanChange) WarnOfOmissions(ctx context.Context, c *control.Client, notef func(string, ...any)) {
+	if change.New && change.wanted.Features == nil {
+		notef("Warning: plan %s has no features, so delayed pushes, KV and others get 403. Choose from %v, or write 'features: {}'.",
+			change.Code, wire.PlanFeatures())
+	}
 	omitted := maps.Clone(change.current.Modes)
 	maps.DeleteFunc(omitted, func(limit, mode string) bool { return mode == "enforce" || change.wanted.Modes[limit] != "" })
 	if len(omitted) == 0 {
