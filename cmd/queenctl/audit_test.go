@@ -32,7 +32,7 @@ func TestAnAPIKeyCollectsTheAuditLogAndReadsReports(t *testing.T) {
 	c.prints("statement_id", "billing", "statements", "--csv")
 	c.prints("pro", "billing", "history", op.cluster)
 	c.prints(`"month"`, "billing", "cost", "--json")
-	c.fails("none with an API key", "billing", "cost", "demo")
+	c.fails("leave out the name", "billing", "cost", "demo")
 
 	c.prints("TARGET DETAILS", "audit")
 	c.prints("later", "audit", "--action", "api_key_issued")

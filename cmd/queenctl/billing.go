@@ -25,7 +25,7 @@ var planHistoryTable = table[wire.PlanPeriod]{"FROM TO PLAN PRICE", func(p wire.
 
 func (a *app) billingCommand() *cobra.Command {
 	return group("billing", "Show costs and statements",
-		command(a.adminOrTenant, "cost [TENANT]", "Show the month's cost so far and its forecast", a.showCost, a.tenantNames()),
+		a.costCommand(),
 		a.statementsCommand(),
 		command(a.adminOrTenant, "statement ID", "Show a statement with its line items", a.showStatement, statementTable.names(a, (*control.Client).Statements)),
 		command(a.adminOrTenant, "history CLUSTER", "List a cluster's plans and prices", func(ctx context.Context, c *control.Client, args []string) error {
@@ -58,25 +58,6 @@ func (a *app) printCSV(fetch func() ([]byte, error)) error {
 		_, err = a.stdout.Write(text)
 	}
 	return err
-}
-
-func (a *app) showCost(ctx context.Context, c *control.Client, args []string) error {
-	tenant := optional(args, 0)
-	if t, err := a.target(); err != nil || (tenant == "") != (t.OperatorKey == "") {
-		return cmp.Or(err, errors.New("name a tenant with an operator key, and none with an API key"))
-	}
-	cost, err := c.Cost(ctx, tenant)
-	if err != nil {
-		return err
-	}
-	if len(cost.Totals) == 0 {
-		return a.printf(cost, "Tenant %s has had no plan with a price in %s.", cmp.Or(tenant, "of this key"), cost.Month)
-	}
-	rows := []row{{fmt.Sprintf("%s (%s)", cost.Month, cost.TimeZone)}}
-	for _, t := range cost.Totals {
-		rows = append(append(rows, lineRows(t.Lines)...), row{fmt.Sprintf("So far: %s %s. Forecast: %s %[2]s.", t.Total, t.Currency, t.Forecast)})
-	}
-	return a.print(cost, rows...)
 }
 
 func (a *app) showStatement(ctx context.Context, c *control.Client, args []string) error {
