@@ -33,6 +33,7 @@ var purgedTables = map[string][]string{
 var boundedTables = map[string][]string{
 	"expire, see package certstore":                                       {"acme_limits", "acme_locks", "certificates"},
 	"an account per CA, and challenges that expire":                       {"acme_storage"},
+	"50 for each cluster, see add_request_warnings":                       {"request_warnings"},
 	"expires after a day, see refusals.Log.Sweep":                         {"refusals"},
 	"expires, see demand.Recorder.Compact":                                {"demand"},
 	"created by operators":                                                {"cells", "cell_sizes", "plans", "plan_offers"},

@@ -23,7 +23,8 @@ echo "$version $commit" >>scripts/releases.txt
 generation=$(grep -vc '^#' scripts/releases.txt)
 perl -pi -e "s/^const generation = .*/const generation = $generation/" migrations/generation.go
 
-perl -pi -e "s/\Q$version\E/$next/g" deploy/helm/queengate/Chart.yaml docs/guides/installing-sdks.md sdk/python/queengate/_version.py
+perl -pi -e "s/\Q$version\E/$next/g" deploy/helm/queengate/Chart.yaml docs/guides/installing-sdks.md sdk/python/queengate/_version.py \
+	sdk/typescript/src/version.ts
 perl -pi -e "s/^version = .*/version = \"$next\"/" sdk/python/pyproject.toml
 for package in . sdk/typescript; do npm --prefix $package version --no-git-tag-version "$next" >/dev/null; done
 

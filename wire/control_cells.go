@@ -63,6 +63,7 @@ type BrokerAddress struct {
 type BrokerHealth struct {
 	Address      string `json:"address"`
 	State        string `json:"state" enum:"ready,database_down,draining,ejected,key_rejected,wrong_database,down"`
+	Version      string `json:"version,omitzero" doc:"Absent if the broker or its database did not respond."`
 	Ejections    int64  `json:"ejections"`
 	SpoolPending *int64 `json:"spool_pending" doc:"Messages waiting in the spool. Null if the broker did not respond."`
 	SpoolFailed  *int64 `json:"spool_failed"`
@@ -93,6 +94,16 @@ type GatewayStatus struct {
 	Tenants   int         `json:"tenants"`
 	Clusters  int         `json:"clusters"`
 	Cells     int         `json:"cells"`
+
+	Running []RunningGateway `json:"running_gateways" doc:"All gateways, including this one, oldest first."`
+}
+
+// RunningGateway is a gateway that has used the control database in the last five seconds.
+type RunningGateway struct {
+	ID        string    `json:"id" doc:"Chosen at its start."`
+	Host      string    `json:"host,omitzero"`
+	Version   string    `json:"version,omitzero" doc:"Absent for a gateway of 0.11.0 or earlier."`
+	StartedAt time.Time `json:"started_at"`
 }
 
 // RedisStatus says whether gateways share their limits through Redis.

@@ -18,7 +18,7 @@ type Finding struct {
 	Queue      string     `json:"queue,omitzero"`
 	Group      string     `json:"group,omitzero"`
 	Limit      string     `json:"limit,omitzero" doc:"The name of the limit that it is about."`
-	LastSeenAt *time.Time `json:"last_seen_at,omitzero" doc:"For refusals: the time of the latest."`
+	LastSeenAt *time.Time `json:"last_seen_at,omitzero" doc:"For refusals and request warnings: the time of the latest."`
 	Link       string     `json:"link" doc:"The path of the dashboard page on which the problem can be fixed."`
 }
 

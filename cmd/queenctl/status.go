@@ -177,11 +177,15 @@ func (r *statusReport) rows() []row {
 			row{"Service:", fmt.Sprintf("%s, %s, %s", count(s.Tenants, "tenant"), count(s.Clusters, "cluster"), count(s.Cells, "cell"))},
 			row{"Redis:", strings.ReplaceAll(s.Redis.State, "_", " ")},
 			row{},
-			row{"CELL", "BROKER", "STATE", "SPOOLED"},
+			row{"GATEWAY", "HOST", "STARTED", "VERSION"},
 		)
+		for _, g := range s.Running {
+			rows = append(rows, row{g.ID, g.Host, g.StartedAt, cmp.Or(g.Version, "0.11.0 or earlier")})
+		}
+		rows = append(rows, row{}, row{"CELL", "BROKER", "STATE", "SPOOLED", "VERSION"})
 	}
 	for _, b := range r.Brokers {
-		rows = append(rows, row{b.Cell, b.Address, b.State, b.SpoolPending})
+		rows = append(rows, row{b.Cell, b.Address, b.State, b.SpoolPending, b.Version})
 	}
 	return rows
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/version"
 )
 
 // target says which service to call and with which keys. A context is a target saved under a name.
@@ -227,9 +228,10 @@ func (a *app) dataOptions() (client.Options, error) {
 // clientOptions takes a target that has been through readKey.
 func (a *app) clientOptions(t target, h *http.Client) client.Options {
 	o := client.Options{
-		URLs: []string{t.URL}, Key: t.Key, Cluster: t.Cluster, HTTPClient: h, WaitOut: a.waitOut(), UserAgent: "queenctl",
-		Retry:  client.Retry{Attempts: 4, Refusals: -1}, // a wrong URL should fail in seconds
-		Logger: slog.New(warningPrinter{a}),
+		URLs: []string{t.URL}, Key: t.Key, Cluster: t.Cluster, HTTPClient: h, WaitOut: a.waitOut(),
+		UserAgent: "queenctl/" + version.String(),
+		Retry:     client.Retry{Attempts: 4, Refusals: -1}, // a wrong URL should fail in seconds
+		Logger:    slog.New(warningPrinter{a}),
 	}
 	if t.KeyFile != "" {
 		o.Token, o.OnTokenRefused = a.keyFile.current, a.keyFile.refused

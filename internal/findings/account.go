@@ -95,6 +95,14 @@ func OfRefusals(limit, label string, count int64, incomplete bool, last time.Tim
 	}
 }
 
+// OfWarning returns the finding for a warning that requests have got. sender begins the sentence.
+func OfWarning(sender, userAgent, route, warning string, last time.Time) Finding {
+	return Finding{
+		ID: ID(RequestWarning, sender, userAgent, route, warning), Kind: RequestWarning, Severity: Warning, Page: "keys", LastSeen: last,
+		Text: fmt.Sprintf("%s with the User-Agent %q got a warning for %s on %s: %s", sender, userAgent, route, FormatTime(last), warning),
+	}
+}
+
 // OfSchedule returns the finding for a schedule whose last tick was not pushed.
 func OfSchedule(name string, skipped bool, cause string) Finding {
 	subject := "The schedule " + Name(name)

@@ -20,6 +20,7 @@ const (
 	Maintenance = "maintenance"
 
 	FailingWebhook = "failing_webhook"
+	RequestWarning = "request_warning"
 )
 
 // Kind says how the findings of one kind are shown and reported.
@@ -32,6 +33,8 @@ type Kind struct {
 
 	// Account selects the mail topic "account" instead of "problems". Such findings are never held open.
 	Account bool
+	// ListedOnly keeps the finding from all email and webhooks.
+	ListedOnly bool
 	// TenantOnly keeps the finding from the operator's webhooks.
 	TenantOnly bool
 	// A webhook that receives the event CoveredBy gets no events about the finding. One that receives WarnedBy does not get the
@@ -69,6 +72,8 @@ var Kinds = map[string]Kind{
 	Maintenance: {rest: "paused operation", restPage: "queues", TenantOnly: true},
 
 	FailingWebhook: {guide: "/docs/guides/webhooks#retries-and-the-delivery-log", rest: "failing webhook", restPage: "webhooks"},
+	// Nothing has failed yet, and the text has words that any holder of a token can choose.
+	RequestWarning: {guide: "/docs/reference/warnings", rest: "request warning", restPage: "keys", ListedOnly: true},
 	DeadLetters: {
 		guide: "/docs/guides/failing-jobs#recover-dead-letters", rest: "affected queue", restPage: "dead-letters",
 		Tally: true, EndedBy: deadLetterRemovals,

@@ -90,7 +90,7 @@ CREATE TABLE queengate.api_keys (
     CHECK (octet_length(hash) = 32),
     CHECK (public_id ~ '^[0-9A-Za-z]{8}$'::text),
     CHECK (restricted IS NULL OR scopes = '{}'::text[] AND NOT restricted ? 'roles'::text AND queengate.valid_restricted_grant(restricted)),
-    CHECK ((cardinality(scopes) > 0 OR restricted IS NOT NULL) AND scopes <@ ARRAY['produce'::text, 'consume'::text, 'admin'::text, 'read'::text, 'read:payload'::text, 'keys'::text, 'webhooks'::text, 'audit'::text, 'audit:tenant'::text, 'usage'::text, 'billing'::text])
+    CHECK ((cardinality(scopes) > 0 OR restricted IS NOT NULL) AND scopes <@ ARRAY['produce'::text, 'consume'::text, 'admin'::text, 'read'::text, 'read:payload'::text, 'keys'::text, 'members'::text, 'webhooks'::text, 'audit'::text, 'audit:tenant'::text, 'usage'::text, 'billing'::text])
 );
 CREATE INDEX api_keys_age ON queengate.api_keys USING btree (LEAST(revoked_at, expires_at));
 CREATE INDEX api_keys_cluster ON queengate.api_keys USING btree (cluster_id);
@@ -853,6 +853,17 @@ CREATE INDEX refusals_at ON queengate.refusals USING btree (at);
 CREATE INDEX refusals_cluster_at ON queengate.refusals USING btree (cluster_id, at, request_id);
 CREATE INDEX refusals_limit_at ON queengate.refusals USING btree (split_part(split_part((detail)::text, '"limit":{"name":"'::text, 2), '"'::text, 1), cluster_id, at, request_id);
 
+CREATE TABLE queengate.request_warnings (
+    cluster_id uuid NOT NULL,
+    sender text NOT NULL,
+    user_agent text NOT NULL,
+    route text NOT NULL,
+    warning text NOT NULL,
+    last_at timestamp with time zone NOT NULL,
+    PRIMARY KEY (cluster_id, sender, user_agent, route, warning),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
+);
+
 CREATE TABLE queengate.restricted_owners (
     email_hash bytea NOT NULL,
     tenant_id uuid NOT NULL,
@@ -893,6 +904,8 @@ CREATE TABLE queengate.running_gateways (
     started_at timestamp with time zone NOT NULL DEFAULT now(),
     seen_at timestamp with time zone NOT NULL DEFAULT now(),
     data_format integer NOT NULL DEFAULT 0,
+    host text,
+    version text,
     PRIMARY KEY (gateway),
     CHECK (length(gateway) <= 64),
     CHECK (length(redis) <= 64)

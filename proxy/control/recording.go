@@ -17,15 +17,18 @@ import (
 const (
 	compactInterval  = 3 * time.Minute
 	storageInterval  = 5 * time.Second
+	warningInterval  = 5 * time.Second
 	lastFlushTimeout = time.Second
 )
 
-// saveRecordings saves and prunes this gateway's refusals and demand until ctx ends, and then saves them and the use of keys once more.
+// saveRecordings saves and prunes this gateway's refusals, warnings and demand until ctx ends. It then saves them and the use of
+// keys once more.
 func (a *API) saveRecordings(ctx context.Context) {
 	flushDemand := func(ctx context.Context) error { return a.demand.FlushDue(ctx, time.Now()) }
 	var tasks sync.WaitGroup
 	tasks.Go(func() { a.repeat(ctx, refusals.FlushInterval, a.refusals.Flush) })
 	tasks.Go(func() { a.repeat(ctx, refusalCountInterval, a.saveRefusalCounts) })
+	tasks.Go(func() { a.repeat(ctx, warningInterval, a.saveWarnings) })
 	tasks.Go(func() { a.repeat(ctx, demand.FlushInterval, flushDemand) })
 	tasks.Go(func() { a.repeat(ctx, compactInterval, a.compactRecordings) })
 	tasks.Go(func() { a.repeat(ctx, storageInterval, a.meterActiveStorage) })
@@ -34,10 +37,23 @@ func (a *API) saveRecordings(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastFlushTimeout)
 	defer cancel()
 	// The polls of idle clusters go last: there may be more of them than the time allows.
-	err := errors.Join(a.saveKeyUse(ctx), a.refusals.Flush(ctx), a.saveRefusalCounts(ctx), flushDemand(ctx), a.demand.Flush(ctx, time.Now()))
+	err := errors.Join(
+		a.saveKeyUse(ctx), a.refusals.Flush(ctx), a.saveRefusalCounts(ctx), a.saveWarnings(ctx),
+		flushDemand(ctx), a.demand.Flush(ctx, time.Now()),
+	)
 	if err != nil {
 		a.opts.Log.Warn("cannot save the last key use, refusals and demand; lookups and previews will miss them", "err", err)
 	}
+}
+
+// saveWarnings drops the warnings that it cannot save. A client that still gets one is seen again.
+func (a *API) saveWarnings(ctx context.Context) error {
+	warnings := a.opts.Gateway.TakeWarnings()
+	if len(warnings) == 0 {
+		return nil
+	}
+	_, err := pg.Wrap(a.opts.Pool).Exec(ctx, "SELECT queengate.add_request_warnings($1)", warnings)
+	return pg.Error("save the warnings of requests", err)
 }
 
 // repeat runs a task at an interval, and logs the first of consecutive failures.

@@ -2,10 +2,12 @@ package meter
 
 import (
 	"context"
+	"os"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/version"
 )
 
 // Values of Peer.Redis that name no Redis.
@@ -23,13 +25,14 @@ type Peer struct {
 }
 
 const (
-	sqlAnnounce = `SELECT * FROM queengate.register_gateway($1, $2)`
+	sqlAnnounce = `SELECT * FROM queengate.register_gateway($1, $2, $3, $4)`
 	sqlRetire   = `SELECT queengate.retire_gateway($1)`
 )
 
 // Announce records that a gateway is running and returns the others. One commit.
 func (s *Store) Announce(ctx context.Context, gateway, redis string) ([]Peer, error) {
-	rows, _ := s.pool.Query(ctx, sqlAnnounce, gateway, redis) // CollectRows returns the error
+	host, _ := os.Hostname()                                                          // empty if the system has none
+	rows, _ := s.pool.Query(ctx, sqlAnnounce, gateway, redis, host, version.String()) // CollectRows returns the error
 	peers, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Peer])
 	return peers, pg.Error("announce gateway", err)
 }

@@ -160,4 +160,7 @@ func TestInstallManifestsAgree(t *testing.T) {
 			t.Errorf("%s lacks %s", path, want)
 		}
 	}
+	if want := "version = '" + sdk.Version + "'"; !strings.Contains(readText(t, "../typescript/src/version.ts"), want) {
+		t.Errorf("the TypeScript SDK's version.ts lacks %s", want)
+	}
 }

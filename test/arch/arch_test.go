@@ -69,7 +69,7 @@ var mayImport = map[string][]string{
 	"quota/internal/redispipe": {"quota/internal/decide"},
 	"quota/internal/decide":    {"quota/internal/limit"},
 	"quota/internal/waitlist":  {"quota/internal/limit"},
-	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
+	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool", "internal/version"}, // what is not saved is in the data folder
 	"proxy/internal/capacity":  {"plans", "wire", "internal/controlplane/demand", "internal/fair"},
 	"proxy/internal/edge":      {"wire", "internal/fair", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
@@ -96,7 +96,7 @@ var mayImport = map[string][]string{
 	"proxy": {
 		"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule",
 		"internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/fair", "internal/httpkit",
-		"internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire",
+		"internal/findings", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire",
 	},
 	"proxy/cells": {
 		"proxy/internal/upstream", "plans", "quota", "wire", "internal/httpkit", "internal/kafkawire", "internal/usagewire", "internal/movewire",

@@ -47,7 +47,8 @@ func (m *Monitor) readControl(ctx context.Context, clusters []*plans.Cluster) (m
 	for _, c := range clusters {
 		r.ids, r.clusters[c.ID] = append(r.ids, c.ID), c
 	}
-	for _, rule := range []func(context.Context) error{r.statuses, r.monthlyQuotas, r.refusals, r.schedules, r.keys, r.webhooks} {
+	rules := []func(context.Context) error{r.statuses, r.monthlyQuotas, r.refusals, r.schedules, r.keys, r.webhooks, r.warnings}
+	for _, rule := range rules {
 		if err := rule(ctx); err != nil {
 			return nil, fmt.Errorf("read findings from the control database: %w", err)
 		}
@@ -160,5 +161,16 @@ func (r *controlReading) webhooks(ctx context.Context) error {
 				return []findings.Finding{findings.OfFailingWebhook(id, host)}
 			}
 			return []findings.Finding{findings.OfWebhook(id, host)}
+		})
+}
+
+func (r *controlReading) warnings(ctx context.Context) error {
+	var sender, userAgent, route, warning string
+	var last time.Time
+	return r.scan(ctx, `SELECT c.id, sender, user_agent, route, warning, last_at
+		FROM (SELECT DISTINCT cluster_id FROM queengate.request_warnings WHERE cluster_id = ANY ($1)) c (id), queengate.recent_warnings(c.id)
+		ORDER BY place`,
+		[]any{&sender, &userAgent, &route, &warning, &last}, func(*plans.Cluster) []findings.Finding {
+			return []findings.Finding{findings.OfWarning(sender, userAgent, route, warning, last)}
 		})
 }

@@ -156,6 +156,9 @@ func replayDay(t *testing.T, length int) {
 	var incidents []incident
 	byKind := incidentsOf(s, &troubled)
 	for _, kind := range slices.Backward(slices.Sorted(maps.Keys(findings.Kinds))) {
+		if findings.Kinds[kind].ListedOnly {
+			continue
+		}
 		if byKind[kind].start == nil {
 			t.Fatalf("add an incident of the kind %s to incidentsOf", kind)
 		}

@@ -70,6 +70,9 @@ func (m *Monitor) report(ctx context.Context, c *target, found observed, queues 
 	missing := maps.Clone(c.tracked)
 	for _, source := range sources {
 		for _, f := range found[source] {
+			if findings.Kinds[f.Kind].ListedOnly {
+				continue
+			}
 			old := cmp.Or(c.tracked[f.ID], &tracked{source: source, history: history{Kind: f.Kind}})
 			if f.Fading && old.state != open && (old.state != ending || r.at.passed(confirmation+1, old.since)) {
 				continue

@@ -22,6 +22,7 @@ import { onAbort, sleep } from './time.js';
 import { CallToken, type HeldToken, TokenSource } from './token.js';
 import { createGuard } from './tracing/guard.js';
 import { type Tracer, tracerSource } from './tracing/tracer.js';
+import { version } from './version.js';
 import { SeenWarnings, WARNINGS_PAGE } from './warnings.js';
 import type * as wire from './wire.js';
 import { type OrderedCall, WriteOrder } from './write-order.js';
@@ -408,7 +409,10 @@ export function aborted(outcome: QueengateError['outcome'], cause: unknown): Que
 }
 
 function requestHeaders(key: string | undefined, cluster: string | undefined): Record<string, string> {
-  const headers: Record<string, string> = { 'content-type': 'application/json', 'user-agent': 'queengate-typescript' };
+  const headers: Record<string, string> = {
+    'content-type': 'application/json',
+    'user-agent': `queengate-typescript/${version}`,
+  };
   if (cluster) headers['x-queen-act-cluster'] = cluster;
   if (key === undefined) return headers;
   // fetch would quote an invalid key in its error.
