@@ -8,7 +8,9 @@ import (
 
 func TestAlertsFireOnFaults(t *testing.T) {
 	t.Parallel()
-	if err := promtool(t, "testdata/alerts_test.yml"); err != nil {
-		t.Error(err)
+	for _, file := range []string{"testdata/alerts_test.yml", "testdata/cluster_alerts_test.yml"} {
+		if err := promtool(t, file); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -102,6 +102,10 @@ func TestDashboardsShowWhatExists(t *testing.T) {
 			t.Errorf("%s: its uid is %q, want the file's name", name, d.UID)
 		}
 		ids := map[int]bool{}
+		families := families
+		if d.UID == "queengate-cluster" {
+			families = clusterFamilies(t)
+		}
 		for _, p := range d.Panels {
 			if ids[p.ID] {
 				t.Errorf("%s: two panels have the id %d", name, p.ID)

@@ -208,6 +208,8 @@ services:
     volumes:
       - ../prometheus/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
+      - ../prometheus/cluster-alerts.yml:/etc/prometheus/cluster-alerts.yml:ro
+      - ./secrets/prometheus:/etc/prometheus/keys:ro
       - prometheus:/prometheus
 
   postgres-exporter:

@@ -39,7 +39,7 @@ lost_cell_key() {
 }
 
 create() {
-	mkdir -p secrets
+	mkdir -p secrets/prometheus
 	chmod 700 secrets
 	if [ -e secrets/postgres.password ] || [ -e secrets/postgres.dsn ]; then
 		[ -s secrets/cell.key ] || lost_cell_key

@@ -3,7 +3,7 @@ global:
   scrape_interval: 15s
   evaluation_interval: 15s
 
-rule_files: [/etc/prometheus/alerts.yml]
+rule_files: [/etc/prometheus/alerts.yml, /etc/prometheus/cluster-alerts.yml]
 
 scrape_configs:
   - job_name: queengate-broker
@@ -13,6 +13,13 @@ scrape_configs:
   - job_name: queengate-gateway
     static_configs:
       - targets: ["gateway-1:9090", "gateway-2:9090"]
+
+  # Every gateway reports all clusters, so this job has one target. The file holds an operator key with the scope usage.
+  - job_name: queengate-clusters
+    metrics_path: /api/admin/v1/metrics
+    authorization: {credentials_file: /etc/prometheus/keys/operator.key}
+    static_configs:
+      - targets: ["gateway-1:8080"]
 
   - job_name: postgres
     static_configs:

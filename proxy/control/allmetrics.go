@@ -70,7 +70,7 @@ func getAllMetrics(c *call) (any, error) {
 func readAllMetrics(c *call) (*response, error) {
 	c.catchUp()
 	c.flushUsage()
-	all := allClusters{byID: map[uuid.UUID]*clusterUsage{}}
+	all := allClusters{out: exposition{tenants: map[string]string{}}, byID: map[uuid.UUID]*clusterUsage{}}
 	now := time.Now()
 	for _, cluster := range c.api.opts.Cache.Snapshot().Clusters() {
 		if cluster.Status == plans.Deleting {
@@ -81,6 +81,7 @@ func readAllMetrics(c *call) (*response, error) {
 		all.months = append(all.months, now.In(cluster.Limits.Zone.Location()).Format("2006-01")+"-01")
 		all.usage = append(all.usage, usage)
 		all.byID[cluster.ID] = usage
+		all.out.tenants[cluster.Slug] = cluster.Tenant
 	}
 	for _, load := range []func(*call) error{all.loadBacklogs, all.loadCounters, all.loadMonthMessages} {
 		if err := load(c); err != nil {
@@ -88,7 +89,7 @@ func readAllMetrics(c *call) (*response, error) {
 		}
 	}
 	all.out.addLevels(all.usage)
-	if err := all.out.loadSchedules(c, all.ids); err != nil {
+	if err := all.out.loadRefusalsAndSchedules(c, all.ids); err != nil {
 		return nil, err
 	}
 	return all.out.response()

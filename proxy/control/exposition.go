@@ -29,6 +29,7 @@ var (
 // exposition is a response in the Prometheus text format. That format groups series by metric and repeats their labels, so the
 // text is never held in memory: it is written from tables, which have each set of labels once. The zero value is empty.
 type exposition struct {
+	tenants   map[string]string // by cluster; if it is set, every series gets the label tenant
 	tables    []*seriesTable
 	heldBytes int
 	textBytes int
@@ -79,6 +80,10 @@ func (t *seriesTable) add(cluster string, labels []string, values ...int64) {
 		t.blocks = append(t.blocks, nil)
 	}
 	t.labels = appendLabels(t.labels[:0], cluster, labels)
+	if e.tenants != nil {
+		t.labels = append(t.labels, `",tenant="`...)
+		t.labels = append(t.labels, e.tenants[cluster]...)
+	}
 
 	last := &t.blocks[len(t.blocks)-1]
 	block := binary.AppendUvarint(*last, uint64(len(t.labels)))

@@ -41,7 +41,7 @@ func getMetrics(c *call) (any, error) {
 		}
 	}
 	out.addLevels([]*clusterUsage{{Cluster: u.cluster, retained: u.retained, monthMessages: u.levels.MonthMessages}})
-	if err := out.loadSchedules(c, []uuid.UUID{c.cluster}); err != nil {
+	if err := out.loadRefusalsAndSchedules(c, []uuid.UUID{c.cluster}); err != nil {
 		return nil, err
 	}
 	return out.response()
@@ -78,6 +78,28 @@ func (e *exposition) addLevels(clusters []*clusterUsage) {
 	gauge("retained_limit_bytes", "The storage limit.", func(c *clusterUsage) *int64 { return c.Limits.MaxRetainedBytes })
 	gauge("month_messages", "Messages charged to this month's quota.", func(c *clusterUsage) *int64 { return &c.monthMessages })
 	gauge("month_limit_messages", "The monthly quota.", func(c *clusterUsage) *int64 { return c.Limits.MonthlyMessages })
+}
+
+func (e *exposition) loadRefusalsAndSchedules(c *call, clusters []uuid.UUID) error {
+	if err := e.loadRefusals(c, clusters); err != nil {
+		return err
+	}
+	return e.loadSchedules(c, clusters)
+}
+
+// loadRefusals adds a series for each limit that has refused requests of the clusters. Usage, which has the other refusals too, does
+// not record their limits.
+func (e *exposition) loadRefusals(c *call, clusters []uuid.UUID) error {
+	rows, _ := c.db.Query(c.ctx, `SELECT c.slug, limit_name, requests FROM queengate.refusal_counts r
+		JOIN queengate.clusters c ON c.id = r.cluster_id WHERE r.cluster_id = ANY ($1) AND NOT shadowed ORDER BY 1, 2`, clusters)
+	refusals := e.table(family{"queengate_cluster_limit_refusals_total", "counter", "Requests that a limit has refused."})
+	var cluster, limit string
+	var requests int64
+	_, err := pgx.ForEachRow(rows, []any{&cluster, &limit, &requests}, func() error { // reports the query's error too
+		refusals.add(cluster, []string{"limit", limit}, requests)
+		return e.check()
+	})
+	return err
 }
 
 // loadSchedules adds two series for each schedule of the clusters.

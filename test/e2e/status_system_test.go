@@ -87,15 +87,16 @@ func TestOperatorSeesFindingsAndBacklogsOfAllClusters(t *testing.T) {
 		`queengate_cluster_month_messages{cluster="CLUSTER"} 7`,
 		`queengate_cluster_retained_bytes{cluster="CLUSTER"} 49`,
 		`queengate_cluster_retained_limit_bytes{cluster="CLUSTER"} 1000000`,
-		`queengate_queue_dead_letters{cluster="` + dead.slug + `",queue="orders"} 1`,
 	} {
-		reader.awaitText("/metrics", strings.Replace(sample, "CLUSTER", failing.slug, 1)+"\n")
+		sample = strings.Replace(sample, "CLUSTER", failing.slug, 1)
+		reader.awaitText("/metrics", strings.Replace(sample, "} ", `,tenant="`+failing.slug+`"} `, 1)+"\n")
 	}
+	reader.awaitText("/metrics", `queengate_queue_dead_letters{cluster="`+dead.slug+`",queue="orders",tenant="`+dead.slug+`"} 1`)
 
 	second := reader.with(op.secondGateway())
 	second.get("/findings").has(`{"items":[{"cluster":%q},{"cluster":%q}]}`, failing.slug, dead.slug)
 	for _, metric := range []string{"queengate_cluster_month_messages", "queengate_cluster_retained_bytes"} {
-		own := regexp.MustCompile(metric + `\{cluster="` + failing.slug + `"\} \d+\n`).Find(reader.get("/metrics").body)
+		own := regexp.MustCompile(metric + `\{cluster="` + failing.slug + `",.*\} \d+\n`).Find(reader.get("/metrics").body)
 		if own == nil || !bytes.Contains(second.get("/metrics").body, own) {
 			t.Errorf("the second gateway does not report %s as the first does: %q", metric, own)
 		}
