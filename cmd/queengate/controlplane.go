@@ -120,6 +120,7 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	g.proxy.Mount(proxy.Mount{Prefix: manual.Prefix, Handler: manual.Handler(dashboard.Prefix)})
 	// A custom domain has no dashboard, so there the manual links to the public one.
 	g.proxy.Mount(proxy.Mount{Prefix: manual.Prefix, Handler: manual.Handler(g.publicDashboardURL()), CustomDomains: true})
+	g.proxy.Mount(proxy.Mount{Prefix: manual.AgentIndex, Handler: manual.Handler(""), CustomDomains: true})
 	g.proxy.Mount(proxy.Mount{Prefix: sdkfiles.Prefix, Handler: sdkfiles.Handler(g.log, c.Gateway.OfferServer), CustomDomains: true})
 	g.proxy.Mount(proxy.Mount{Prefix: "/", Handler: http.RedirectHandler(dashboard.Prefix, http.StatusFound)})
 	if note := incompleteBuildNote(); note != "" {

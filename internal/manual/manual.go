@@ -15,6 +15,9 @@ import (
 // Prefix is the path of the manual's index.
 const Prefix = "/docs/"
 
+// AgentIndex is the path of the list of the pages' Markdown, at which coding agents look for it.
+const AgentIndex = "/llms.txt"
+
 const folder = "static/dist/"
 
 //go:embed static
@@ -38,7 +41,11 @@ type handler struct {
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name, ok := webfiles.Begin(w, r, Prefix)
+	prefix := Prefix
+	if r.URL.Path == AgentIndex {
+		prefix = "/"
+	}
+	name, ok := webfiles.Begin(w, r, prefix)
 	if !ok {
 		return
 	}
@@ -51,7 +58,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case name == "":
 		name = "index.html"
-	case !strings.HasPrefix(name, "assets/"):
+	case name == AgentIndex[1:], strings.HasSuffix(name, ".md"), strings.HasPrefix(name, "assets/"):
+	default:
 		name = strings.TrimSuffix(name, "/") + ".html"
 	}
 	if !h.files.Serve(w, r, folder+name, http.StatusOK) && !h.files.Serve(w, r, folder+"404.html", http.StatusNotFound) {

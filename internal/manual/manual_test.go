@@ -21,6 +21,8 @@ func TestRouting(t *testing.T) {
 		folder + "index.html":          {Data: []byte("the index")},
 		folder + "404.html":            {Data: []byte("no such page")},
 		folder + "guides/produce.html": {Data: []byte("the guide")},
+		folder + "guides/produce.md":   {Data: []byte("# The guide")},
+		folder + "llms.txt":            {Data: []byte("# Queengate")},
 		folder + "assets/search.json":  {Data: []byte("[]")},
 	}}}
 	for _, c := range []struct {
@@ -33,6 +35,9 @@ func TestRouting(t *testing.T) {
 		{built, "GET", "/docs", 302, `"/docs/"`, "no-cache"},
 		{built, "GET", "/docs/guides/produce", 200, "the guide", "no-cache"},
 		{built, "GET", "/docs/guides/produce/", 200, "the guide", "no-cache"},
+		{built, "GET", "/docs/guides/produce.md", 200, "# The guide", "no-cache"},
+		{built, "GET", "/docs/operations/edge.md", 404, "no such page", "no-cache"},
+		{built, "GET", "/llms.txt", 200, "# Queengate", "no-cache"},
 		{built, "GET", "/docs/assets/search.json", 200, "[]", "immutable"},
 		{built, "GET", "/docs/assets/missing.json", 404, "no such page", "no-cache"},
 		{built, "GET", "/docs/assets/", 404, "no such page", "no-cache"},

@@ -160,3 +160,26 @@ test('HTML in Markdown is text, and comments are dropped', () => {
   expect(plainText(markdown.lexer(`<!-- generated -->\n\n${text}`))).toBe(text);
   expect(markdown.parse(text)).not.toMatch(/<script|<a |<b>/);
 });
+
+test('every page is served as Markdown, and can be reached from /llms.txt', async ({ request }) => {
+  const texts = new Map<string, string>();
+  const paths = new Set(['/llms.txt']);
+  for (const path of paths) {
+    const response = await request.get(path);
+    expect(response.headers()['content-type'], path).toMatch(path.endsWith('.md') ? /^text\/markdown/ : /^text\/plain/);
+    const text = await response.text();
+    texts.set(path, text);
+    expect(text, path).toMatch(/^# /);
+    expect(text, path).not.toContain('<!-- keywords');
+    void markdown.walkTokens(markdown.lexer(text), (token) => {
+      const href = token.type === 'link' ? String(token.href).replace(/#.*/, '') : '';
+      if (href.startsWith('/docs/')) paths.add(href);
+      else expect(href, `a link in ${path}`).toMatch(/^(|https:\/\/.*|\/.*)$/);
+    });
+  }
+  const index = await (await request.get('/docs/')).text();
+  const pages = [...index.matchAll(/href="(\/docs\/(?:api|guides\/[\w-]+|reference\/[\w-]+))["#]/g)];
+  expect(pages.length).toBeGreaterThan(50);
+  for (const [, page] of pages) expect(texts.get('/llms.txt')).toContain(`(${page}.md)`);
+  expect(texts.get('/docs/api.md')).toMatch(/`POST \/api\/v1\/push`[^#]*- `items` \(array of object, required\)[^#]* {2}- `queue`/);
+});

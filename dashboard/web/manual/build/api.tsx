@@ -32,7 +32,7 @@ export interface Documents {
   control: OpenAPI;
 }
 
-interface Operation extends OperationObject {
+export interface Operation extends OperationObject {
   method: string;
   path: string;
   schemas: Schemas;
@@ -55,10 +55,14 @@ const topicTitles: Record<string, string> = {
   status: 'Statistics',
   analytics: 'Statistics',
   keys: 'API keys',
+  members: 'Members',
+  invites: 'Members',
   webhooks: 'Webhooks',
   limits: 'Cluster and service',
   metrics: 'Cluster and service',
   maintenance: 'Cluster and service',
+  findings: 'Cluster and service',
+  refusals: 'Cluster and service',
   system: 'Cluster and service',
 };
 
@@ -120,8 +124,11 @@ function groupByTopic(operations: Operation[]) {
     .map(([title, operations]) => ({ title, id: `topic-${title.toLowerCase().replace(/\W+/g, '-')}`, operations }));
 }
 
-export function apiPage({ queues, control }: Documents): Page {
-  const topics = groupByTopic([...operationsOf(queues), ...operationsOf(control).flatMap(withAPIKey)]);
+export const apiTopics = ({ queues, control }: Documents) =>
+  groupByTopic([...operationsOf(queues), ...operationsOf(control).flatMap(withAPIKey)]);
+
+export function apiPage(documents: Documents): Page {
+  const topics = apiTopics(documents);
   return {
     url,
     title,
@@ -143,7 +150,7 @@ export function apiPage({ queues, control }: Documents): Page {
     body: (
       <>
         <h1>{title}</h1>
-        <Introduction schemas={queues.components.schemas} />
+        <Introduction schemas={documents.queues.components.schemas} />
         {topics.map(({ title, id, operations }) => (
           <>
             <AnchoredHeading depth={2} id={id}>
@@ -173,7 +180,7 @@ function searchEntry(operation: Operation) {
   };
 }
 
-function bodyOf(content: Content, schemas: Schemas) {
+export function bodyOf(content: Content, schemas: Schemas) {
   const json = content['application/json'];
   return toField('', json?.schema ?? { type: Object.keys(content) }, true, schemas);
 }

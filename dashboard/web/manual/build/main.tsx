@@ -3,11 +3,13 @@ import { build } from 'esbuild';
 import { readFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { apiPage, type Documents } from './api';
-import { readContents } from './contents';
+import { pageURL, readContents } from './contents';
 import { notFoundPage, renderPage } from './layout';
 import { markdownPage } from './markdown';
 import { addAsset, addFile, writeFiles } from './output';
 import { prefix } from './page';
+import { llmsText, markdownURL, plainPage } from './plain';
+import { plainAPI } from './plain-api';
 
 const { outputFiles } = await build({
   entryPoints: { manual: 'manual/browser/main.ts' },
@@ -40,10 +42,11 @@ const licenses = [
   .join('\n\n');
 
 const { topics, sources } = readContents();
-const pages = [
-  apiPage(JSON.parse(readFileSync('../../bin/openapi.json', 'utf8')) as Documents),
-  ...[...sources.keys()].map((path) => markdownPage(path, sources)),
-];
+const documents = JSON.parse(readFileSync('../../bin/openapi.json', 'utf8')) as Documents;
+const pages = [apiPage(documents), ...[...sources.keys()].map((path) => markdownPage(path, sources))];
+addFile('llms.txt', llmsText(topics));
+addFile('api.md', plainAPI(documents));
+for (const path of sources.keys()) addFile(markdownURL(pageURL(path)).slice(prefix.length), plainPage(path, sources));
 const site = {
   topics,
   script: bundledFile('.js'),
