@@ -76,6 +76,8 @@ func importContext(_ context.Context, a *app, args []string) error {
 		CAFile      string `json:"ca_file"`
 		Key         string `json:"api_key"`
 		OperatorKey string `json:"operator_key"`
+		Cluster     string `json:"cluster"`
+		ViewerToken string `json:"viewer_token"`
 	}
 	if err := json.Unmarshal(text, &file); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -99,6 +101,13 @@ func importContext(_ context.Context, a *app, args []string) error {
 	}
 	return a.saveContext(name, func(cfg *config) error {
 		cfg.Current = name
+		// The viewer's context goes with the one that is replaced. Any other with its name stays.
+		if old := cfg.Contexts[name+"-viewer"]; file.ViewerToken != "" && (old == target{} || old.URL == cfg.Contexts[name].URL) {
+			viewer := target{URL: t.URL, CAFile: t.CAFile, Key: file.ViewerToken, Cluster: file.Cluster}
+			if err := cfg.put(name+"-viewer", viewer); err != nil {
+				return err
+			}
+		}
 		return cfg.put(name, t)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 
 // printBanner prints the addresses and an example. Output that is not a terminal may be a service's log, so it gets the
 // password and the key only when they are new.
-func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Duration) {
+func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, hasContext bool, took time.Duration) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nQueengate is ready (%.1f s)\n\n", took.Seconds())
 	terminal := isTerminal(w)
@@ -52,8 +53,8 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Durati
 			fmt.Fprintf(&b, "  %-10s %s\n", line[0], line[1])
 		}
 	}
-	if key == c.APIKey {
-		writeExample(&b, c)
+	if !c.keyOutdated {
+		writeExample(&b, dir, hasContext)
 	}
 	// A terminal that is gone is no reason to stop serving.
 	_, _ = io.WriteString(w, b.String())
@@ -64,20 +65,25 @@ func isTerminal(w io.Writer) bool {
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// writeExample writes three lines to paste: a push, a pop and its ack. They need only a POSIX shell and sed.
-func writeExample(b *strings.Builder, c *credentials) {
-	b.WriteString("\n  try it: push, pop, ack\n\n")
-	auth := fmt.Sprintf("-H 'Authorization: Bearer %s'", c.APIKey)
-	field := func(name string) string {
-		return fmt.Sprintf(`$(printf %%s "$popped" | sed 's/.*"%s":"\([^"]*\)".*/\1/')`, name)
+// writeExample writes commands to paste, which push a job and run it.
+func writeExample(b *strings.Builder, dir *datadir.Dir, hasContext bool) {
+	queenctl := shellWord(queenctlPath())
+	b.WriteString("\n  try it in another terminal; Ctrl-C stops the worker\n\n")
+	if !hasContext {
+		fmt.Fprintf(b, "%s context import %s &&\n", queenctl, shellWord(dir.Path(credentialsFile)))
 	}
 	const queue = "queengate-sample" // a name that no application would choose
-	fmt.Fprintf(b, `curl -sS %s '%s/api/v1/push' -d '{"items":[{"queue":"%s","payload":{"n":1}}]}'`+"\n", auth, c.GatewayURL, queue)
-	fmt.Fprintf(b, "popped=$(curl -sS %s '%s/api/v1/pop/queue/%s?batch=1&wait=true&timeout=2000'); echo \"$popped\"\n",
-		auth, c.GatewayURL, queue)
-	fmt.Fprintf(b, "curl -sS %s '%s/api/v1/ack' "+
-		"-d \"{\\\"transactionId\\\":\\\"%s\\\",\\\"partitionId\\\":\\\"%s\\\",\\\"leaseId\\\":\\\"%s\\\"}\"\n\n",
-		auth, c.GatewayURL, field("transactionId"), field("partitionId"), field("leaseId"))
+	fmt.Fprintf(b, "%s push %s '{\"n\": 1}' &&\n", queenctl, queue)
+	fmt.Fprintf(b, "%s work %s -- cat\n\n", queenctl, queue)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 // manualURL returns the manual's address on the gateway, or "" if this build has no manual.

@@ -33,6 +33,7 @@ type credentials struct {
 	ProduceKey      string `json:"produce_key"`
 	ConsumeKey      string `json:"consume_key"`
 	AdminKey        string `json:"admin_key"` // the demo cluster's key with the admin scope
+	ViewerToken     string `json:"viewer_token,omitempty"`
 	DashboardURL    string `json:"dashboard_url"`
 	AdminEmail      string `json:"admin_email"`
 	AdminPassword   string `json:"admin_password"`
@@ -134,6 +135,11 @@ func ensureDemo(ctx context.Context, pool *pgxpool.Pool, c *credentials, cell, b
 		*c.key(k.Name) = k.Plaintext.Reveal()
 	}
 	c.newKey = c.APIKey != saved
+	if result.Created { // an existing installation gets no issuer that its operator does not know
+		if c.ViewerToken, err = issueViewerToken(ctx, pool, result.TenantID); err != nil {
+			return err
+		}
+	}
 	const outdated = `SELECT NOT EXISTS (SELECT FROM queengate.api_keys WHERE hash = sha256($1) AND ` + keyIsLive + `)`
 	if err := pool.QueryRow(ctx, outdated, []byte(c.APIKey)).Scan(&c.keyOutdated); err != nil {
 		return fmt.Errorf("read the demo key: %w", err)

@@ -95,7 +95,9 @@ func runUp(ctx context.Context, in *invocation) (ended error) {
 			return err
 		}
 		log.Info("ready", "dur_ms", time.Since(began).Milliseconds())
-		printBanner(in.stdout, dir, u.creds, time.Since(began))
+		// A port that the system chose belongs to a test, and changes with each start.
+		hasContext := !strings.HasSuffix(c.HTTP, ":0") && saveFirstContext(u.creds)
+		printBanner(in.stdout, dir, u.creds, hasContext, time.Since(began))
 		<-ctx.Done()
 		return nil
 	}))

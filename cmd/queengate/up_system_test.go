@@ -111,10 +111,13 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	data := dataFolder(t, "a folder")
 	in := start(t, data)
 
-	t.Run("the three lines of the banner work when pasted", func(t *testing.T) {
-		_, lines, _ := strings.Cut(in.Output(), "push, pop, ack")
-		out := paste(t, lines)
-		for _, want := range []string{`"status":"queued"`, `"data":{"n":1}`, `"success":true,"error":null,"leaseReleased":true`} {
+	t.Run("the commands of the banner work when pasted", func(t *testing.T) {
+		testkit.Eventually(t, testkit.Patience, "the commands", func() bool { return strings.Contains(in.Output(), "-- cat") })
+		_, lines, _ := strings.Cut(in.Output(), "stops the worker")
+		lines = strings.Replace(lines, "-- cat", `-- sh -c 'cat; kill -INT $PPID'`, 1)
+		path := "PATH=" + buildQueenctl(t) + "/bin:" + os.Getenv("PATH")
+		out := paste(t, lines+"queenctl queues list --context local-viewer\n", path, "QUEENCTL_CONFIG="+t.TempDir()+"/config.yaml")
+		for _, want := range []string{"queued", `{"n":`, "NAME"} {
 			if !strings.Contains(out, want) {
 				t.Errorf("got %s, want %s in it", out, want)
 			}

@@ -85,6 +85,7 @@ func Up(ctx context.Context, bin, dir string, env []string, args ...string) (*Pr
 			all = append(all, f, "127.0.0.1:0")
 		}
 	}
+	env = append([]string{"QUEENCTL_CONFIG=" + os.DevNull}, env...) // so that it saves no context in the user's home
 	p, ready, err := begin(bin, env, append(all, args...))
 	if err != nil {
 		return nil, err
