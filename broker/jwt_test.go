@@ -539,8 +539,8 @@ func TestJWTConfigIsValidated(t *testing.T) {
 // faulty is a key source that fails with an internal error.
 type faulty struct{}
 
-func (faulty) Find(string, string, time.Time) (bearer.Key, error) { panic("a fault of ours") }
-func (faulty) Generation() uint64                                 { return 0 }
+func (faulty) Find(string, string, time.Time) ([]bearer.Key, error) { panic("a fault of ours") }
+func (faulty) Generation() uint64                                   { return 0 }
 
 func TestInternalErrorDuringTokenCheckIs500(t *testing.T) {
 	t.Parallel()

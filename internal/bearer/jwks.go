@@ -36,6 +36,8 @@ const (
 	maxReportedSkips = 10
 	// maxInlineBytes bounds a set that is part of an issuer's settings, which every gateway holds in memory.
 	maxInlineBytes = 64 << 10
+	// maxTokenCost bounds the keys that are tried for one token, and so the work for a forged one: 32 usual keys, or two of the costliest.
+	maxTokenCost = 32
 )
 
 // keySet is the usable part of a JSON Web Key Set. Immutable once it is in use.
@@ -43,6 +45,30 @@ type keySet struct {
 	keys       []Key
 	text       []byte // the same keys as a JSON Web Key Set, without the members that are not read
 	generation uint64
+}
+
+// candidates returns the keys that a token does not rule out, up to maxTokenCost. Both a token and a key may lack an id (RFC 7517, 4.5).
+// Keys with the token's id come first.
+func (s *keySet) candidates(kid, alg string) []Key {
+	var named, others []Key
+	for _, k := range s.keys {
+		switch {
+		case !k.Fits(alg):
+		case k.id == kid:
+			named = append(named, k)
+		case k.id == "" || kid == "":
+			others = append(others, k)
+		}
+	}
+	keys := append(named, others...)
+	cost := 0
+	for i, k := range keys {
+		cost += k.cost()
+		if cost > maxTokenCost {
+			return keys[:i]
+		}
+	}
+	return keys
 }
 
 // parseSet reads a JSON Web Key Set: its keys that may verify tokens of one of algs, in its order. Others are left out,
@@ -101,7 +127,7 @@ func CheckPublicSet(text []byte, algs []string) error {
 		}
 	}
 	if set, _, err := parseSet(text, algs); err != nil || len(set.keys) == 0 {
-		return fmt.Errorf("no key is for signatures with %s", strings.Join(algs, " or "))
+		return fmt.Errorf("no key is for signatures with %s; list the keys' algorithm in algorithms", strings.Join(algs, " or "))
 	}
 	return nil
 }
@@ -163,14 +189,19 @@ func (j *jwk) key() (Key, error) {
 	return k, err
 }
 
+// decodeMember reads base64url. It accepts padding, which RFC 7515 forbids but several providers publish.
+func decodeMember(text string) ([]byte, error) {
+	return base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))
+}
+
 func (j *jwk) publicKey() (any, error) {
 	switch j.Kty {
 	case "RSA":
-		n, err := base64.RawURLEncoding.DecodeString(j.N)
+		n, err := decodeMember(j.N)
 		if err != nil {
 			return nil, errors.New("malformed modulus")
 		}
-		e, err := base64.RawURLEncoding.DecodeString(j.E)
+		e, err := decodeMember(j.E)
 		exponent := new(big.Int).SetBytes(e)
 		if err != nil || exponent.BitLen() > 31 {
 			return nil, errors.New("malformed exponent")
@@ -179,7 +210,7 @@ func (j *jwk) publicKey() (any, error) {
 	case "EC":
 		return j.ecdsaKey()
 	case "OKP":
-		x, err := base64.RawURLEncoding.DecodeString(j.X)
+		x, err := decodeMember(j.X)
 		if j.Crv != "Ed25519" || err != nil || len(x) != ed25519.PublicKeySize {
 			return nil, errors.New("want an Ed25519 point")
 		}
@@ -194,8 +225,8 @@ func (j *jwk) ecdsaKey() (any, error) {
 		return nil, errors.New("want the curve P-256, P-384 or P-521")
 	}
 	size := (curve.Params().BitSize + 7) / 8
-	x, errX := base64.RawURLEncoding.DecodeString(j.X)
-	y, errY := base64.RawURLEncoding.DecodeString(j.Y)
+	x, errX := decodeMember(j.X)
+	y, errY := decodeMember(j.Y)
 	if errX != nil || errY != nil || len(x) != size || len(y) != size {
 		return nil, errors.New("malformed point")
 	}

@@ -133,6 +133,20 @@ func (k Key) kind() string {
 	return "no key"
 }
 
+// cost estimates the work of one verification, as a multiple of that with RSA of 2,048 bits, and at most 16.
+func (k Key) cost() int {
+	switch key := k.key.(type) {
+	case *rsa.PublicKey:
+		bits := key.N.BitLen()
+		return bits * bits / (MinRSABits * MinRSABits)
+	case *ecdsa.PublicKey:
+		return ecdsaCosts[ecdsaAlgorithm(key.Curve)]
+	}
+	return 1
+}
+
+var ecdsaCosts = map[string]int{"ES256": 1, "ES384": 8, "ES512": 16}
+
 // Fits reports whether the key may verify tokens of the algorithm. It is the wall against confusion of algorithms: the
 // kind of the key decides, and its owner's word where there is one.
 func (k Key) Fits(alg string) bool {

@@ -2,12 +2,12 @@ package bearer
 
 import "time"
 
-// Keys finds the key of a token. Find gets the key id of the token's header, "" when it has none, and an algorithm that is
-// accepted; it may block while keys are fetched. Its errors are *Refusal: UnknownKey, or KeysUnavailable.
+// Keys finds the keys that may have signed a token. Find gets the key id of the token's header, "" when it has none, and an
+// accepted algorithm; it may block while keys are fetched. Its errors are *Refusal: UnknownKey, or KeysUnavailable.
 //
 // Generation changes with the set of keys: what was verified under another one must be verified again.
 type Keys interface {
-	Find(kid, alg string, now time.Time) (Key, error)
+	Find(kid, alg string, now time.Time) ([]Key, error)
 	Generation() uint64
 }
 
@@ -18,11 +18,11 @@ type refresher interface{ Refresh(now time.Time) }
 type Ring map[string]Key
 
 // Find implements Keys.
-func (r Ring) Find(kid, _ string, _ time.Time) (Key, error) {
+func (r Ring) Find(kid, _ string, _ time.Time) ([]Key, error) {
 	if k, ok := r[kid]; ok {
-		return k, nil
+		return []Key{k}, nil
 	}
-	return Key{}, Refuse(UnknownKey, nil)
+	return nil, Refuse(UnknownKey, nil)
 }
 
 // Generation implements Keys: a ring does not change.
@@ -32,7 +32,7 @@ func (Ring) Generation() uint64 { return 0 }
 type Fixed struct{ Key }
 
 // Find implements Keys.
-func (f Fixed) Find(string, string, time.Time) (Key, error) { return f.Key, nil }
+func (f Fixed) Find(string, string, time.Time) ([]Key, error) { return []Key{f.Key}, nil }
 
 // Generation implements Keys.
 func (Fixed) Generation() uint64 { return 0 }
@@ -42,13 +42,13 @@ func (Fixed) Generation() uint64 { return 0 }
 type Split struct{ Secret, Public Keys }
 
 // Find implements Keys.
-func (s Split) Find(kid, alg string, now time.Time) (Key, error) {
+func (s Split) Find(kid, alg string, now time.Time) ([]Key, error) {
 	from := s.Public
 	if Shared(alg) {
 		from = s.Secret
 	}
 	if from == nil {
-		return Key{}, Refuse(UnknownKey, nil)
+		return nil, Refuse(UnknownKey, nil)
 	}
 	return from.Find(kid, alg, now)
 }

@@ -132,12 +132,11 @@ func (r *Remote) Tend(ctx context.Context, now time.Time) (due time.Time) {
 	return due
 }
 
-// Find implements Keys: the first key of the id that fits the algorithm; without an id, the first that fits. If there is none, it
-// calls Refresh and looks again.
-func (r *Remote) Find(kid, alg string, now time.Time) (Key, error) {
-	k, err := r.find(kid, alg, now)
+// Find implements Keys. If no key may have signed the token, it calls Refresh and looks again.
+func (r *Remote) Find(kid, alg string, now time.Time) ([]Key, error) {
+	keys, err := r.find(kid, alg, now)
 	if err == nil {
-		return k, nil
+		return keys, nil
 	}
 	r.Refresh(now)
 	return r.find(kid, alg, now)
@@ -154,21 +153,24 @@ func (r *Remote) Known() Keys { return known{r} }
 type known struct{ remote *Remote }
 
 // Find implements Keys; it does not block.
-func (k known) Find(kid, alg string, now time.Time) (Key, error) { return k.remote.find(kid, alg, now) }
+func (k known) Find(kid, alg string, now time.Time) ([]Key, error) {
+	return k.remote.find(kid, alg, now)
+}
 
 // Generation implements Keys.
 func (k known) Generation() uint64 { return k.remote.Generation() }
 
-func (r *Remote) find(kid, alg string, now time.Time) (Key, error) {
+func (r *Remote) find(kid, alg string, now time.Time) ([]Key, error) {
 	if !r.Usable(now) {
-		return Key{}, Refuse(KeysUnavailable, nil)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return nil, Refuse(KeysUnavailable, r.failure)
 	}
-	for _, k := range r.set.Load().keys {
-		if (kid == "" || k.id == kid) && k.Fits(alg) {
-			return k, nil
-		}
+	keys := r.set.Load().candidates(kid, alg)
+	if keys == nil {
+		return nil, Refuse(UnknownKey, nil)
 	}
-	return Key{}, Refuse(UnknownKey, nil)
+	return keys, nil
 }
 
 // Usable reports whether there is a set, and one that is not too old at now.

@@ -244,12 +244,10 @@ func TestKeySetsAreReadWithCare(t *testing.T) {
 		"P-384":                              {[]map[string]any{jwkOf("k", ec["ES384"].Public())}, "ES384", ec["ES384"], "k", 0},
 		"P-521":                              {[]map[string]any{jwkOf("k", ec["ES512"].Public())}, "ES512", ec["ES512"], "k", 0},
 		"PS256 with an RSA key":              {[]map[string]any{jwkOf("k", rs)}, "PS256", pairs().rsa, "k", 0},
+		"a key without an id matches any id": {[]map[string]any{jwkOf("", rs)}, "RS256", pairs().rsa, "k", 0},
 		"no id takes the first that fits":    {[]map[string]any{jwkOf("e", ed), jwkOf("r", rs), jwkOf("s", other)}, "RS256", pairs().rsa, "", 0},
-		"no id takes no second":              {[]map[string]any{jwkOf("s", other), jwkOf("r", rs)}, "RS256", pairs().rsa, "", BadSignature},
 		"a key without id is found without":  {[]map[string]any{jwkOf("", rs)}, "RS256", pairs().rsa, "", 0},
-		"a key without id has no other name": {[]map[string]any{jwkOf("", rs)}, "RS256", pairs().rsa, "k", UnknownKey},
 		"one id for two kinds":               {[]map[string]any{jwkOf("k", ed), jwkOf("k", rs)}, "RS256", pairs().rsa, "k", 0},
-		"one id twice: the first":            {[]map[string]any{jwkOf("k", other), jwkOf("k", rs)}, "RS256", pairs().rsa, "k", BadSignature},
 		"a key pinned to the algorithm":      {[]map[string]any{with(jwkOf("k", rs), "alg", "RS256")}, "RS256", pairs().rsa, "k", 0},
 		"a key pinned to another":            {[]map[string]any{with(jwkOf("k", rs), "alg", "RS512")}, "RS256", pairs().rsa, "k", UnknownKey},
 		"a key pinned to PS":                 {[]map[string]any{with(jwkOf("k", rs), "alg", "PS256")}, "RS256", pairs().rsa, "k", UnknownKey},
@@ -266,7 +264,6 @@ func TestKeySetsAreReadWithCare(t *testing.T) {
 		"a point of another curve":           {[]map[string]any{jwkOf("x", rs), with(jwkOf("k", ec["ES256"].Public()), "crv", "P-384")}, "ES384", ec["ES384"], "k", UnknownKey},
 		"a short Ed25519 point":              {[]map[string]any{jwkOf("x", rs), with(jwkOf("k", ed), "x", "AAAA")}, "EdDSA", pairs().ed, "k", UnknownKey},
 		"an X25519 key":                      {[]map[string]any{jwkOf("x", rs), with(jwkOf("k", ed), "crv", "X25519")}, "EdDSA", pairs().ed, "k", UnknownKey},
-		"padded base64":                      {[]map[string]any{jwkOf("x", rs), with(jwkOf("k", ed), "x", jwkOf("", ed)["x"].(string)+"=")}, "EdDSA", pairs().ed, "k", UnknownKey},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
@@ -439,5 +436,52 @@ func TestOnlyABoundedPartOfASetIsKept(t *testing.T) {
 	}
 	if len(set.keys) < 250 || len(set.text) > maxUsableBytes+1024 || len(skipped) != 1 {
 		t.Errorf("%d keys in %d bytes, skipped %v", len(set.keys), len(set.text), skipped)
+	}
+}
+
+func TestEveryKeyThatATokenDoesNotRuleOutIsTried(t *testing.T) {
+	t.Parallel()
+	signing := func(kid string) map[string]any { return jwkOf(kid, &pairs().rsa.PublicKey) }
+	other := func(kid string) map[string]any { return jwkOf(kid, &pairs().otherRSA.PublicKey) }
+	costliest := map[string]any{"kty": "RSA", "e": "AQAB", "n": strings.Repeat("_", 1365) + "w"}
+	after := func(n int, before, last map[string]any) []map[string]any {
+		return append(slices.Repeat([]map[string]any{before}, n), last)
+	}
+	for name, c := range map[string]struct {
+		keys []map[string]any
+		kid  string
+		want Reason
+	}{
+		"nothing has an id":           {after(1, other(""), signing("")), "", 0},
+		"only the keys have ids":      {after(1, other("a"), signing("b")), "", 0},
+		"only the token has an id":    {after(1, other(""), signing("")), "b", 0},
+		"two keys have the id":        {after(1, other("b"), signing("b")), "b", 0},
+		"the key has another id":      {after(1, other("a"), signing("b")), "a", BadSignature},
+		"no key has the id":           {after(1, other("a"), signing("b")), "c", UnknownKey},
+		"the last key within bounds":  {after(maxTokenCost-1, other(""), signing("")), "", 0},
+		"the first key beyond bounds": {after(maxTokenCost, other(""), signing("")), "", BadSignature},
+		"a named key comes first":     {after(200, other(""), signing("b")), "b", 0},
+		"after one costly key":        {after(1, costliest, signing("")), "", 0},
+		"after two costly keys":       {after(2, costliest, signing("")), "", BadSignature},
+	} {
+		r := newIssuer(t, setOf(c.keys...)).remote(t, nil)
+		if got := ask(t, r, "RS256", pairs().rsa, c.kid, now); got != c.want {
+			t.Errorf("%s: got reason %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestKeysMayHavePadding(t *testing.T) {
+	t.Parallel()
+	for _, alg := range []string{"RS256", "ES256", edDSA} {
+		key := jwkOf("a", public(t, alg).key)
+		for _, member := range []string{"n", "x", "y"} {
+			if text, ok := key[member].(string); ok {
+				key[member] = text + strings.Repeat("=", -len(text)&3)
+			}
+		}
+		if got := ask(t, newIssuer(t, setOf(key)).remote(t, nil), alg, signer(alg), "a", now); got != 0 {
+			t.Errorf("%s: got reason %d", alg, got)
+		}
 	}
 }

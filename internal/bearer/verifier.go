@@ -95,7 +95,7 @@ func (v *Verifier) verify(token string, now time.Time) (*Claims, error) {
 	// so it does not get to judge the claims by itself.
 	c := &dated{}
 	parser := jwt.NewParser(jwt.WithValidMethods(v.cfg.Algorithms), jwt.WithStrictDecoding(), jwt.WithoutClaimsValidation())
-	t, err := parser.ParseWithClaims(token, c, func(t *jwt.Token) (any, error) { return v.keyOf(t, now) })
+	t, err := parser.ParseWithClaims(token, c, func(t *jwt.Token) (any, error) { return v.keysOf(t, now) })
 	if err != nil {
 		return nil, v.refusalOf(t, err)
 	}
@@ -127,8 +127,8 @@ func (v *Verifier) checkClaims(t *jwt.Token, c *dated, now time.Time) *Refusal {
 	return nil
 }
 
-// keyOf finds the key of a token whose algorithm is accepted, and holds the two together.
-func (v *Verifier) keyOf(t *jwt.Token, now time.Time) (any, error) {
+// keysOf returns the keys to try for a token whose algorithm is accepted.
+func (v *Verifier) keysOf(t *jwt.Token, now time.Time) (any, error) {
 	if _, critical := t.Header["crit"]; critical {
 		return nil, Refuse(BadHeader, errors.New("critical header extensions are not understood")) // RFC 7515 4.1.11
 	}
@@ -140,14 +140,18 @@ func (v *Verifier) keyOf(t *jwt.Token, now time.Time) (any, error) {
 		}
 	}
 	alg := t.Method.Alg()
-	key, err := v.cfg.Keys.Find(kid, alg, now)
+	keys, err := v.cfg.Keys.Find(kid, alg, now)
 	if err != nil {
 		return nil, err
 	}
-	if !key.Fits(alg) {
-		return nil, Refuse(UnsupportedAlgorithm, fmt.Errorf("algorithm %s with %s", alg, key.kind()))
+	var set jwt.VerificationKeySet
+	for _, key := range keys {
+		if !key.Fits(alg) {
+			return nil, Refuse(UnsupportedAlgorithm, fmt.Errorf("algorithm %s with %s", alg, key.kind()))
+		}
+		set.Keys = append(set.Keys, key.key)
 	}
-	return key.key, nil
+	return set, nil
 }
 
 // Credential returns the credential of an Authorization header: without the word Bearer, in any case, and without

@@ -22,8 +22,8 @@ var algorithms = slices.Concat(hsFamily, rsFamily, psFamily, esFamily, []string{
 // byAlgorithm has a key for each algorithm, whatever the token says of its key.
 type byAlgorithm map[string]Key
 
-func (b byAlgorithm) Find(_, alg string, _ time.Time) (Key, error) { return b[alg], nil }
-func (byAlgorithm) Generation() uint64                             { return 0 }
+func (b byAlgorithm) Find(_, alg string, _ time.Time) ([]Key, error) { return []Key{b[alg]}, nil }
+func (byAlgorithm) Generation() uint64                               { return 0 }
 
 func every(t testing.TB) Keys {
 	keys := byAlgorithm{}
