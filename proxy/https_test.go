@@ -50,6 +50,8 @@ func TestPlainHTTPIsRefusedOrRedirected(t *testing.T) {
 	from(local, w.push(aPush, forwarded, secure)).want(t, 201)
 	from(local, w.push(aPush, forwarded, plain)).want(t, 400)
 	from(outside, w.push(aPush, secure)).want(t, 400)
+	from(inside, w.push(aPush, "Forwarded: for="+outside+";proto=https")).want(t, 201)
+	from(outside, w.push(aPush, "Forwarded: proto=https")).want(t, 400)
 }
 
 func TestTLSThatEndsAtATrustedHTTPLoadBalancer(t *testing.T) {
@@ -60,6 +62,18 @@ func TestTLSThatEndsAtATrustedHTTPLoadBalancer(t *testing.T) {
 	w.ask(w.push(aPush, client, "X-Forwarded-Proto: http")).want(t, 400)
 	w.ask("GET / HTTP/1.1\r\nHost: a.example\r\n"+client+"\r\n\r\n").want(t, 308, "Location", "https://a.example:4443/")
 	w.dialTLS().roundTrip(w.push(aPush, client)).want(t, 201)
+
+	for forwarded, status := range map[string]int{
+		"for=192.0.2.1;proto=https":                           201,
+		`For="[2001:db8::1]:80"; Proto="HTTPS"`:               201,
+		"for=192.0.2.1;proto=https, for=127.0.0.2;proto=http": 201, // through a second trusted proxy
+		"for=10.0.0.1;proto=http, for=192.0.2.1;proto=https":  201, // the client has a proxy of its own
+		"proto=https, for=192.0.2.1;proto=http":               400,
+		"for=192.0.2.1":                                       400,
+	} {
+		w.ask(w.push(aPush, client, "Forwarded: "+forwarded)).want(t, status)
+	}
+	w.ask(w.push(aPush, client, "Forwarded: proto=https", "X-Forwarded-Proto: http")).want(t, 400)
 }
 
 func TestAnUnlistedProxyDoesNotWidenAKeysNetworks(t *testing.T) {

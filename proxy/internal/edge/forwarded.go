@@ -2,6 +2,7 @@ package edge
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"log/slog"
 	"net"
@@ -71,7 +72,7 @@ func (a *Acceptor) ApplyForwarded(h *fasthttp.RequestHeader, c *Client) *wire.Er
 	if !c.trusted && !isInternal(c.Addr) {
 		return nil
 	}
-	if scheme := forwardedScheme(h); c.trusted && scheme != "" {
+	if scheme := forwardedScheme(h, a.proxies); c.trusted && scheme != "" {
 		c.HTTPS = scheme == "https"
 	}
 	hops := listHeader(h, fasthttp.HeaderXForwardedFor)
@@ -117,14 +118,20 @@ func (c *Client) claim(hops []string) {
 // client's open quote cannot hide the element that a proxy appends.
 func forwardedHops(h *fasthttp.RequestHeader) (hops []string) {
 	for _, element := range listHeader(h, fasthttp.HeaderForwarded) {
-		for pair := range strings.SplitSeq(element, ";") {
-			name, value, _ := strings.Cut(strings.TrimSpace(pair), "=")
-			if strings.EqualFold(name, "for") {
-				hops = append(hops, strings.Trim(value, `"`))
-			}
-		}
+		hops = append(hops, parameters(element, "for")...)
 	}
 	return hops
+}
+
+// parameters returns the values of a parameter in one element of Forwarded.
+func parameters(element, name string) (values []string) {
+	for pair := range strings.SplitSeq(element, ";") {
+		key, value, _ := strings.Cut(strings.TrimSpace(pair), "=")
+		if strings.EqualFold(key, name) {
+			values = append(values, strings.Trim(value, `"`))
+		}
+	}
+	return values
 }
 
 // parseHop returns the address of a hop that a header names, or the zero value.
@@ -145,13 +152,22 @@ func isInternal(a netip.Addr) bool {
 	return a.IsLoopback() || a.IsPrivate() || a.IsLinkLocalUnicast() || sharedAddressSpace.Contains(a)
 }
 
-// forwardedScheme returns the scheme that the outermost proxy reports, in lower case, or "".
-func forwardedScheme(h *fasthttp.RequestHeader) string {
+// forwardedScheme returns the scheme that the outermost proxy reports, in lower case, or "". X-Forwarded-Proto comes first. Proxies
+// append to Forwarded, so there it is in the last element that is not about a further one of proxies.
+func forwardedScheme(h *fasthttp.RequestHeader, proxies trustedProxies) string {
 	schemes := listHeader(h, fasthttp.HeaderXForwardedProto)
-	if len(schemes) == 0 {
-		return ""
+	if len(schemes) > 0 {
+		return strings.ToLower(schemes[0])
 	}
-	return strings.ToLower(schemes[0])
+	var scheme string
+	for _, element := range slices.Backward(listHeader(h, fasthttp.HeaderForwarded)) {
+		scheme = cmp.Or(cmp.Or(parameters(element, "proto")...), scheme)
+		peer := parseHop(cmp.Or(parameters(element, "for")...))
+		if !proxies.containsHop(peer, netip.Addr{}) {
+			break
+		}
+	}
+	return strings.ToLower(scheme)
 }
 
 // Exposed reports whether a request crossed a network without TLS. It believes an internal proxy about the scheme even
@@ -163,7 +179,7 @@ func (c *Client) Exposed(h *fasthttp.RequestHeader) bool {
 	if !isInternal(c.Addr) {
 		return true
 	}
-	switch forwardedScheme(h) {
+	switch forwardedScheme(h, nil) {
 	case "https":
 		return false
 	case "http":
