@@ -6,9 +6,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
@@ -184,25 +186,14 @@ func TestTokenGuideWithKeycloak(t *testing.T) {
 
 	for language, command := range commands {
 		t.Run(language, func(t *testing.T) {
-			output, err := os.Create(filepath.Join(t.TempDir(), "output"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer output.Close()
-			defer func() { t.Log(readText(t, output.Name())) }()
-			worker := project{dir: dir, url: s.url}.command(t.Context(), command...)
-			worker.Env = append(worker.Env, "CLUSTER=acme-prod", "ISSUER="+k.issuer(), "TOKEN_URL="+k.issuer()+tokenPath,
-				"CLIENT_ID=checkout", "CLIENT_SECRET=secret",
-				"NODE_EXTRA_CA_CERTS="+k.caFile, "REQUESTS_CA_BUNDLE="+k.caFile, "SSL_CERT_FILE="+k.caFile)
-			worker.Stdout, worker.Stderr = output, output
-			startUntilCleanup(t, worker)
+			output := startTokenWorker(t, project{dir: dir, url: s.url}, command, k.caFile, "ISSUER="+k.issuer(), "TOKEN_URL="+k.issuer()+tokenPath)
 			// Each step has two jobs, because a poll that was already waiting might receive the first.
 			ships := func(step string) {
 				t.Helper()
 				for n := range 2 {
 					order := fmt.Sprint(language, " ", step, " ", n, ".")
 					testkit.Eventually(t, scenarioTimeout, "a push", func() bool { return s.pushWithToken(t, key, "orders", order) == 201 })
-					testkit.Eventually(t, scenarioTimeout, order, func() bool { return strings.Contains(readText(t, output.Name()), "shipped "+order) })
+					testkit.Eventually(t, scenarioTimeout, order, func() bool { return strings.Contains(output(), "shipped "+order) })
 				}
 			}
 			ships("at first")
@@ -221,12 +212,64 @@ func TestTokenGuideWithKeycloak(t *testing.T) {
 			s.start()
 			ships("after a restart without the provider")
 
-			text := readText(t, output.Name())
+			text := output()
 			if n := strings.Count(text, "shipped "+language); n != 6 {
 				t.Errorf("6 jobs ran %d times", n)
 			}
 		})
 	}
+}
+
+// TestTokenWorkersSendScopeAndAudience uses a token endpoint that requires exactly the parameters that the variables give.
+func TestTokenWorkersSendScopeAndAudience(t *testing.T) {
+	dir, commands := buildTokenWorkers(t)
+	s := newServer(t)
+	key := s.addAcme(t, "tenants: [{slug: acme}]")
+	for language, command := range commands {
+		for _, c := range []struct{ scope, audience string }{{"api://queues/.default orders.push", ""}, {"", "https://queues.example.com"}} {
+			t.Run(language, func(t *testing.T) {
+				provider := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					for name, want := range map[string]string{"scope": c.scope, "audience": c.audience} {
+						if r.PostFormValue(name) != want || r.PostForm.Has(name) != (want != "") {
+							t.Errorf("the token request has %s=%q, want %q", name, r.PostForm[name], want)
+						}
+					}
+					w.Header().Set("Content-Type", "application/json")
+					_ = json.NewEncoder(w).Encode(fields{"access_token": key, "token_type": "Bearer", "expires_in": 600})
+				}))
+				t.Cleanup(provider.Close)
+				caFile := filepath.Join(t.TempDir(), "ca.pem")
+				certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: provider.Certificate().Raw})
+				if err := os.WriteFile(caFile, certificate, 0o600); err != nil {
+					t.Fatal(err)
+				}
+				output := startTokenWorker(t, project{dir: dir, url: s.url}, command, caFile,
+					"ISSUER="+provider.URL, "TOKEN_URL="+provider.URL, "SCOPE="+c.scope, "AUDIENCE="+c.audience)
+				testkit.Eventually(t, scenarioTimeout, "a job", func() bool {
+					s.pushWithToken(t, key, "orders", "order")
+					return strings.Contains(output(), "shipped order")
+				})
+			})
+		}
+	}
+}
+
+// startTokenWorker runs a worker of the guide until the test ends, and returns a function that reads its output so far.
+func startTokenWorker(t *testing.T, in project, command []string, caFile string, env ...string) func() string {
+	output, err := os.Create(filepath.Join(t.TempDir(), "output"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	read := func() string { return readText(t, output.Name()) }
+	t.Cleanup(func() { t.Log(read()) })
+	worker := in.command(t.Context(), command...)
+	worker.Env = append(worker.Env, "CLUSTER=acme-prod", "CLIENT_ID=checkout", "CLIENT_SECRET=secret",
+		"NODE_EXTRA_CA_CERTS="+caFile, "REQUESTS_CA_BUNDLE="+caFile, "SSL_CERT_FILE="+caFile)
+	worker.Env = append(worker.Env, env...)
+	worker.Stdout, worker.Stderr = output, output
+	startUntilCleanup(t, worker)
+	return read
 }
 
 func (k *keycloak) signal(t *testing.T, signal syscall.Signal) {
