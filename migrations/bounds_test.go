@@ -52,7 +52,7 @@ var boundedTables = map[string][]string{
 	"10 per cluster":                                                      {"webhooks"},
 	"100 of a kind per cluster, see package monitor":                      {"findings", "finding_history"},
 	"a row per user, and per admin of a closed tenant until its last statement": {"mail_settings", "final_recipients"},
-	"8 per tenant": {"issuers", "issuer_keys"},
+	"8 per tenant": {"issuers", "issuer_keys", "issuer_failures"},
 	"10,000 per issuer, and a row per user and cluster":           {"token_cutoffs"},
 	"the plan limit on schedules":                                 {"schedules"},
 	"a row per tenant, month and currency, kept for the accounts": {"statements"},

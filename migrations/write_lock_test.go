@@ -22,6 +22,7 @@ const neighbourRows = `SET LOCAL search_path = queengate; SET LOCAL session_repl
 	INSERT INTO former_admins SELECT id, id FROM s;
 	INSERT INTO identities SELECT 'sso', slug, id FROM s;
 	INSERT INTO issuers (tenant_id, name, issuer, audience, rules) SELECT id, slug, 'https://example.com', 'a', '[]' FROM s;
+	INSERT INTO issuer_failures SELECT id, '', now() FROM issuers;
 	INSERT INTO issuer_keys SELECT id, issuer, '', algorithms, '', now() FROM issuers;
 	INSERT INTO login_links (token_hash, email, user_id, issued_by, expires_at) SELECT hash, slug || '@example.com', id, id, later FROM s;
 	INSERT INTO mail_queue (email, topic, user_id, cluster_id, type, data) SELECT slug, 'security', id, id, '', '{}' FROM s;

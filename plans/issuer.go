@@ -3,9 +3,7 @@ package plans
 import (
 	"encoding/json"
 	"fmt"
-	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -22,15 +20,16 @@ type Issuer struct {
 	KeysURL    string   // of its key set; "" uses OIDC discovery
 	InlineKeys string   // a JSON Web Key Set to use instead of fetching one, or ""
 	Audiences  []string // of which a token must name one; never empty
-	Algorithms []string // some of RS256, ES256, EdDSA
+	Algorithms []string // none with a shared secret
 	Rules      []ClaimRule
 }
 
 // ClaimRule grants roles and scopes to tokens that meet its own condition and all those in When.
 type ClaimRule struct {
-	Claim         []string // with Value and Prefix, as in ClaimCondition
-	Value, Prefix string
-	When          []ClaimCondition
+	Claim  []string // with Value and Prefix, as in ClaimCondition
+	Value  any
+	Prefix string
+	When   []ClaimCondition
 
 	Roles    []Role
 	Scopes   Scope
@@ -45,35 +44,13 @@ type ClaimRule struct {
 	Account *Key // made of Name and Limits; nil without a name
 }
 
-// ClaimCondition tests one claim. Exactly one of Value and Prefix is set.
-type ClaimCondition struct {
-	Claim         []string // path to the claim through nested objects
-	Value, Prefix string
-}
-
-// ClaimValues yields the strings that a token has at a path: the claim itself, or the elements of a list.
-type ClaimValues func(path []string) iter.Seq[string]
-
 // Matches reports whether a token meets all of the rule's conditions.
-func (r *ClaimRule) Matches(values ClaimValues) bool {
-	if !r.condition().holds(values) {
-		return false
-	}
-	return !slices.ContainsFunc(r.When, func(c ClaimCondition) bool { return !c.holds(values) })
+func (r *ClaimRule) Matches(claimAt func(path []string) any) bool {
+	fails := func(c ClaimCondition) bool { return !c.MetBy(claimAt(c.Claim)) }
+	return !fails(r.condition()) && !slices.ContainsFunc(r.When, fails)
 }
 
 func (r *ClaimRule) condition() ClaimCondition { return ClaimCondition{r.Claim, r.Value, r.Prefix} }
-
-func (c ClaimCondition) valid() bool { return len(c.Claim) > 0 && (c.Value == "") != (c.Prefix == "") }
-
-func (c ClaimCondition) holds(values ClaimValues) bool {
-	for value := range values(c.Claim) {
-		if c.Value != "" && value == c.Value || c.Prefix != "" && strings.HasPrefix(value, c.Prefix) {
-			return true
-		}
-	}
-	return false
-}
 
 // Covers reports whether the rule applies to the cluster, which must belong to the issuer's tenant.
 func (r *ClaimRule) Covers(c *Cluster) bool {

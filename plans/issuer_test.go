@@ -36,6 +36,10 @@ func TestARuleWithAnUnclearConditionIsDropped(t *testing.T) {
 	for _, rule := range []string{
 		`{"claim":"c"}`,
 		`{"claim":"c","prefix":""}`,
+		`{"claim":"c","value":1}`,
+		`{"claim":"c","value":["v"]}`,
+		`{"claim":"c","value":["v"],"prefix":"p"}`,
+		`{"claim":"c","value":false,"prefix":"p"}`,
 		`{"claim":"c","value":"v","prefix":"p"}`,
 		`{"claim":"c","value":"v","unless":"x"}`,
 		`{"claim":"c","value":"v","when":{}}`,
@@ -117,5 +121,25 @@ func TestPollAppliesARevocationWithinASecond(t *testing.T) {
 	t.Parallel()
 	if b := NewCache(nil, nil, 0); b.poll > time.Second/2 {
 		t.Errorf("the poll's interval is %v", b.poll)
+	}
+}
+
+func TestConditionsMatchWordsOnlyInScopes(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		claim        string
+		value, given any
+		want         bool
+	}{
+		{"scope", "b", "a  b", true},
+		{"scp", "a b", "a b", true},
+		{"scope", "a b", "a b c", false},
+		{"groups", "b", "a b", false},
+		{"groups", true, []any{[]any{true}, map[string]any{}, "true"}, false},
+		{"groups", false, nil, false},
+	} {
+		if got := (ClaimCondition{Claim: []string{c.claim}, Value: c.value}).MetBy(c.given); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
 	}
 }

@@ -36,6 +36,16 @@ func (s *IssuerKeyStore) Save(ctx context.Context, i *Issuer, set []byte, age ti
 	return err
 }
 
+// SaveFailure is Save for the cause of a failed fetch, which the tenant may see.
+func (s *IssuerKeyStore) SaveFailure(ctx context.Context, i *Issuer, cause string, age time.Duration) error {
+	_, err := s.pool.Exec(ctx, `INSERT INTO queengate.issuer_failures AS f (issuer_id, cause, failed_at)
+		SELECT id, $5, now() - $6::interval FROM queengate.issuers
+			WHERE id = $1 AND issuer = $2 AND coalesce(jwks_url, '') = $3 AND algorithms = $4 FOR SHARE
+		ON CONFLICT (issuer_id) DO UPDATE SET cause = EXCLUDED.cause, failed_at = EXCLUDED.failed_at
+		WHERE f.failed_at < EXCLUDED.failed_at`, i.ID, i.URL, i.KeysURL, i.Algorithms, cause, age)
+	return err
+}
+
 // Load returns the issuer's stored key set and its age, or nil if there is none for its current settings.
 func (s *IssuerKeyStore) Load(ctx context.Context, i *Issuer) (set []byte, age time.Duration, err error) {
 	if err := s.loading.Acquire(ctx, 1); err != nil {

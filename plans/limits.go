@@ -131,12 +131,12 @@ var definitions = []Definition{
 	},
 	{
 		Name: LimitKeyRequests, Unit: "requests_per_second",
-		Label: "Key request rate", About: "Of one API key or named rule", Unset: "Set per key",
+		Label: "Key or rule request rate", About: "Of one API key or named rule", Unset: "Set per key",
 		Advice: "Retry after Retry-After, and send fewer requests with this credential.",
 	},
 	{
 		Name: LimitKeyMessages, Unit: "messages_per_second",
-		Label: "Key message rate", About: "Of one API key or named rule", Unset: "Set per key",
+		Label: "Key or rule message rate", About: "Of one API key or named rule", Unset: "Set per key",
 		Advice: "Retry after Retry-After, and push more slowly with this credential.",
 	},
 	{
@@ -277,7 +277,7 @@ var definitions = []Definition{
 	},
 	{
 		Name: LimitKeyBytes, Unit: "bytes_per_second",
-		Label: "Key byte rate", About: "Of one API key or named rule", Unset: "Set per key",
+		Label: "Key or rule byte rate", About: "Of one API key or named rule", Unset: "Set per key",
 		Advice: "Retry after Retry-After, and push more slowly or send smaller payloads with this credential.",
 	},
 }

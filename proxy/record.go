@@ -143,7 +143,7 @@ func (rec *recorder) logRefusal(ex *exchange, e *wire.Error, status int, source 
 		cluster = key.Cluster
 	}
 	token := ex.tokenRefusal(e)
-	if cluster == nil && token.Issuer != nil {
+	if cluster == nil && (token.Issuer != nil || token.Reason == wire.TokenUnknownIssuer) {
 		cluster = ex.target.cluster
 	}
 	var id uuid.UUID
@@ -156,7 +156,10 @@ func (rec *recorder) logRefusal(ex *exchange, e *wire.Error, status int, source 
 			r.Tenant, r.Cluster, r.Plan, r.Subject = cluster.Tenant, cluster.Slug, cluster.PlanCode, cmp.Or(ex.subject, token.Subject)
 		}
 		if token.Issuer != nil {
-			r.Issuer = token.Issuer.Name
+			r.Issuer, r.KeysError = token.Issuer.Name, token.KeysError
+		}
+		if external := ex.principal.External; external != nil && cluster != nil {
+			r.Rules = external.RuleNames(cluster)
 		}
 		if key != nil {
 			r.Key, r.Subject = &wire.RefusedKey{ID: key.ID, PublicID: key.PublicID, Name: key.Name}, ""
@@ -167,12 +170,16 @@ func (rec *recorder) logRefusal(ex *exchange, e *wire.Error, status int, source 
 
 // tokenRefusal returns why e refuses a token, or the zero value if it does not.
 func (ex *exchange) tokenRefusal(e *wire.Error) auth.TokenRefusal {
+	external := ex.principal.External
+	if external != nil && errors.Is(e, wire.ErrRestricted) {
+		return auth.TokenRefusal{Reason: wire.TokenRestricted, Issuer: external.Issuer}
+	}
 	cause, ok := errors.AsType[*auth.TokenRefusal](e)
 	if !ok {
 		return auth.TokenRefusal{}
 	}
 	refusal := *cause
-	if external := ex.principal.External; external != nil { // it was authenticated, and lacks a rule
+	if external != nil { // it was authenticated, and lacks a rule
 		refusal.Issuer = external.Issuer
 	}
 	return refusal

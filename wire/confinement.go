@@ -3,6 +3,7 @@ package wire
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 )
@@ -22,10 +23,13 @@ type QueueGrant struct {
 // ErrAckWithoutLease refuses such an ack of a restricted or confined caller.
 var ErrAckWithoutLease = Errorf(Forbidden, "the credential is restricted: every ack must have its leaseId")
 
+// ErrRestricted is the cause of a refusal for a name or route outside a Restriction or Confinement.
+var ErrRestricted = errors.New("outside the credential's restriction")
+
 var (
-	errOtherPartition = Errorf(Forbidden, "the token may push only to its own partition, in the queues of its rule")
+	errOtherPartition = Errorf(Forbidden, "the token may push only to its own partition, in the queues of its rule").Because(ErrRestricted)
 	errOtherSource    = Errorf(Forbidden,
-		"the token may consume only from its own partition, by name, in the queues and the consumer group of its rule")
+		"the token may consume only from its own partition, by name, in the queues and the consumer group of its rule").Because(ErrRestricted)
 )
 
 // Confinable reports whether the route enforces a Confinement. On all others, a rule with a partition_claim grants nothing.

@@ -30,6 +30,8 @@ type Refusal struct {
 	Subject   string        `json:"subject,omitzero" doc:"The holder of a token."`
 	Reason    TokenReason   `json:"reason,omitzero" doc:"Why a token was refused, such as expired or no_rule."`
 	Issuer    string        `json:"issuer,omitzero" doc:"With reason: the name of the issuer that the token claims to be from."`
+	Rules     []string      `json:"rules,omitzero" doc:"The rules that the token matches on the cluster, by name or else as rules[0]."`
+	KeysError string        `json:"keys_error,omitzero" doc:"With the reason keys_unavailable: why the issuer's keys cannot be fetched."`
 	Limit     *RefusedLimit `json:"limit,omitzero" doc:"Absent if the cause was not a limit."`
 	Fix       string        `json:"fix" doc:"What would make the request pass."`
 	Sampled   bool          `json:"sampled" doc:"Whether refusals of the cluster just before this one were left out."`

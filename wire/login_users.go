@@ -76,6 +76,13 @@ type MemberRemoval struct {
 	Keys []APIKey `json:"keys,omitzero" doc:"The member's newest 1,000 active or pending keys. An operator key needs the scope clusters."`
 
 	Webhooks []MemberWebhook `json:"webhooks,omitzero" doc:"Those that were enabled and that the member created or changed."`
+	Issuers  []MemberIssuer  `json:"issuers,omitzero" doc:"Those that were enabled and that the member created or changed."`
+}
+
+// MemberIssuer is an issuer whose tokens a member may be able to get.
+type MemberIssuer struct {
+	Name   string `json:"name"`
+	Active bool   `json:"active"`
 }
 
 // MemberWebhook is a webhook whose receiver a member may control.

@@ -34,6 +34,12 @@ func (a *app) refusalCommand() *cobra.Command {
 		if r.Reason != "" {
 			rows = append(rows, row{"Reason:", string(r.Reason)}, row{"Issuer:", r.Issuer})
 		}
+		if r.Rules != nil {
+			rows = append(rows, row{"Rules:", strings.Join(r.Rules, ", ")})
+		}
+		if r.KeysError != "" {
+			rows = append(rows, row{"Keys:", r.KeysError})
+		}
 		if r.Limit != nil {
 			rows = append(rows, limitRows(r.Code, r.Limit)...)
 		}

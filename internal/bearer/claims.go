@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -23,7 +22,7 @@ type Claims struct {
 	IssuedAt            time.Time
 
 	raw     map[string]json.RawMessage
-	decoded map[string]any // the claims that Values has read
+	decoded map[string]any // the claims that At has read
 }
 
 // UnmarshalJSON reads a payload; a registered claim of another type than RFC 7519 gives it is an error.
@@ -112,31 +111,8 @@ func (c *Claims) Texts(name string) (texts []string, err error) {
 	return texts, c.decode(name, &texts)
 }
 
-// Values yields a claim if it is a string, and its strings if it is a list; a path of several names leads into objects. Any other
-// value yields nothing. "scope" and "scp" yield each of their words as well. Values is not safe for concurrent use.
-func (c *Claims) Values(path []string) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		switch claim := c.At(path).(type) {
-		case string:
-			if len(path) == 1 && isScope(path[0]) && strings.Contains(claim, " ") {
-				for word := range strings.SplitSeq(claim, " ") {
-					if word != "" && !yield(word) {
-						return
-					}
-				}
-			}
-			yield(claim) // a stored rule may name several scopes as one text
-		case []any:
-			for _, element := range claim {
-				if text, ok := element.(string); ok && !yield(text) {
-					return
-				}
-			}
-		}
-	}
-}
-
 // At returns the value at a path, or nil. It decodes each claim once, because hundreds of conditions may test a large one.
+// It is not safe for concurrent use.
 func (c *Claims) At(path []string) any {
 	if len(path) == 0 || c.raw[path[0]] == nil {
 		return nil

@@ -149,7 +149,7 @@ func get(ctx context.Context, client *http.Client, address string, limit int64) 
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err != nil {
-		return nil, err
+		return nil, &url.Error{Op: "Read", URL: address, Err: err} // like the error of Do, so that PublicCause redacts it
 	}
 	if int64(len(body)) > limit {
 		return nil, fmt.Errorf("the response is longer than %d bytes", limit)

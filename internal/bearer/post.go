@@ -52,6 +52,20 @@ func (f *Fetcher) Post(ctx context.Context, address string, header http.Header, 
 	return resp.StatusCode, resp.Header, nil
 }
 
+const maxCauseBytes = 300
+
+// PublicCause describes a failed fetch of keys to whoever supplied the address, like the errors of Post. It is "" for nil.
+func PublicCause(err error) string {
+	if err == nil {
+		return ""
+	}
+	if _, ok := errors.AsType[*url.Error](err); ok {
+		return redact(err).Error()
+	}
+	cause := strings.ReplaceAll(strings.TrimPrefix(err.Error(), fetchStep), "\n", "; ")
+	return strings.ToValidUTF8(cause[:min(len(cause), maxCauseBytes)], "")
+}
+
 func redact(err error) error {
 	for _, known := range []error{errNotPublic, errNeedsHTTPS, syscall.ECONNREFUSED, syscall.ECONNRESET, http.ErrSchemeMismatch, context.Canceled} {
 		if errors.Is(err, known) {

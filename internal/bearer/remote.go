@@ -36,6 +36,8 @@ type RemoteConfig struct {
 type Backup interface {
 	// Save is called after each successful fetch, and must not block.
 	Save(set []byte, fetched time.Time)
+	// SaveFailure is called after each failed fetch with its PublicCause, and must not block.
+	SaveFailure(cause string, at time.Time)
 	// Load is called after each failed fetch. It returns nil if it has no set.
 	Load(ctx context.Context) (set []byte, age time.Duration)
 }
@@ -54,6 +56,8 @@ const (
 	defaultPause = 5 * time.Second
 
 	maxSetBytes = 1 << 20
+
+	fetchStep = "fetch keys: "
 )
 
 // Remote is a set of public keys behind an address. Run, or whoever calls Tend, keeps it fresh; Find may fetch too. New does
@@ -162,15 +166,20 @@ func (k known) Generation() uint64 { return k.remote.Generation() }
 
 func (r *Remote) find(kid, alg string, now time.Time) ([]Key, error) {
 	if !r.Usable(now) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		return nil, Refuse(KeysUnavailable, r.failure)
+		return nil, Refuse(KeysUnavailable, r.Failure())
 	}
 	keys := r.set.Load().candidates(kid, alg)
 	if keys == nil {
 		return nil, Refuse(UnknownKey, nil)
 	}
 	return keys, nil
+}
+
+// Failure returns the error of the last fetch, or nil.
+func (r *Remote) Failure() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.failure
 }
 
 // Usable reports whether there is a set, and one that is not too old at now.
@@ -221,7 +230,8 @@ func (r *Remote) refresh(ctx context.Context, now time.Time, onDemand bool) erro
 	r.mu.Unlock()
 	generation := r.Generation()
 	err := r.fetchSet(ctx, now)
-	if err != nil {
+	if err != nil && r.cfg.Backup != nil && ctx.Err() == nil {
+		r.cfg.Backup.SaveFailure(PublicCause(err), now)
 		r.loadBackup(ctx, now)
 	}
 	changed := r.Generation() != generation
@@ -268,7 +278,7 @@ func (r *Remote) fetchSet(ctx context.Context, now time.Time) error {
 	defer cancel()
 	body, err := r.cfg.Source(ctx)
 	if err != nil {
-		return fmt.Errorf("fetch keys: %w", err)
+		return fmt.Errorf(fetchStep+"%w", err)
 	}
 	if err := r.use(body, now); err != nil {
 		return err
@@ -281,9 +291,6 @@ func (r *Remote) fetchSet(ctx context.Context, now time.Time) error {
 
 // loadBackup replaces the set by the saved one, if that was fetched later. It keeps its age, so it expires at the same time.
 func (r *Remote) loadBackup(ctx context.Context, now time.Time) {
-	if r.cfg.Backup == nil {
-		return
-	}
 	body, age := r.cfg.Backup.Load(ctx)
 	fetched := now.Add(-age)
 	if body == nil || fetched.UnixNano() <= r.good.Load() {

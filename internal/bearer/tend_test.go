@@ -1,9 +1,9 @@
 package bearer
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -115,16 +115,35 @@ func TestValuesOfClaims(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, want := range map[string][]string{
-		"iss": {"i"}, "text": {"a"}, "TEXT": nil, "list": {"a", "b"}, "number": nil, "yes": nil, "none": nil, "absent": nil,
-		"https://x.example/roles": {"r"}, "a.b": {"dotted"}, "a": nil, "a|b": nil, "a|b|c": {"deep"}, "a|n": nil, "a|n|x": nil, "text|x": nil, "list|0": nil,
+	for path, want := range map[string]string{
+		"iss": "i", "text": "a", "list": "[a 1 <nil> b [c]]", "yes": "true", "https://x.example/roles": "[r]", "a.b": "dotted", "a|b|c": "[deep]",
 	} {
-		if got := slices.Collect(c.Values(strings.Split(path, "|"))); !slices.Equal(got, want) {
-			t.Errorf("%s: %q, want %q", path, got, want)
+		if got := fmt.Sprint(c.At(strings.Split(path, "|"))); got != want {
+			t.Errorf("%s: %s, want %s", path, got, want)
 		}
 	}
-	if got := slices.Collect(c.Values(nil)); got != nil {
-		t.Errorf("no path: %q", got)
+	for _, path := range [][]string{nil, {"TEXT"}, {"none"}, {"absent"}, {"a", "n"}, {"a", "n", "x"}, {"text", "x"}, {"list", "0"}} {
+		if got := c.At(path); got != nil {
+			t.Errorf("%q: %v", path, got)
+		}
+	}
+}
+
+func TestPublicCauseNamesNoAddress(t *testing.T) {
+	t.Parallel()
+	is := newIssuer(t, nil)
+	for want, answer := range map[string]http.HandlerFunc{
+		"the response has status 404": http.NotFound,
+		"no valid HTTP response":      func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "9") },
+		"none of the 1 keys can be used; key 0: malformed modulus": func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write(setOf(map[string]any{"kty": "RSA", "n": "!"}))
+		},
+	} {
+		is.answers(answer)
+		_, err := is.remote(t, nil).Find("", "RS256", now)
+		if got := PublicCause(errors.Unwrap(err)); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 

@@ -451,6 +451,14 @@ CREATE TABLE queengate.inval_log (
 CREATE INDEX inval_log_at ON queengate.inval_log USING btree (at);
 CREATE TRIGGER inval_log_notify AFTER INSERT ON queengate.inval_log FOR EACH ROW EXECUTE FUNCTION queengate.notify_change();
 
+CREATE TABLE queengate.issuer_failures (
+    issuer_id uuid NOT NULL,
+    cause text NOT NULL,
+    failed_at timestamp with time zone NOT NULL,
+    PRIMARY KEY (issuer_id),
+    FOREIGN KEY (issuer_id) REFERENCES queengate.issuers(id) ON DELETE CASCADE
+);
+
 CREATE TABLE queengate.issuer_keys (
     issuer_id uuid NOT NULL,
     issuer text NOT NULL,
@@ -479,10 +487,14 @@ CREATE TABLE queengate.issuers (
     UNIQUE (tenant_id, name),
     PRIMARY KEY (id),
     FOREIGN KEY (tenant_id) REFERENCES queengate.tenants(id) ON DELETE CASCADE,
-    CHECK (cardinality(algorithms) > 0 AND algorithms <@ ARRAY['RS256'::text, 'ES256'::text, 'EdDSA'::text]),
+    CHECK (cardinality(algorithms) > 0 AND algorithms <@ '{RS256,RS384,RS512,PS256,PS384,PS512,ES256,ES384,ES512,EdDSA}'::text[]),
     CHECK (length(audience) >= 1 AND length(audience) <= 512 AND audience !~ '[[:cntrl:]]'::text),
     CHECK (audiences IS NULL OR cardinality(audiences) >= 1 AND cardinality(audiences) <= 64 AND audiences[1] = audience),
-    CHECK (length(issuer) <= 512 AND issuer ~ '^https?://[^/?#@[:space:][:cntrl:]]+(/[^?#[:space:][:cntrl:]]*)?$'::text),
+    CHECK (length(issuer) <= 512 AND issuer ~
+CASE
+    WHEN jwks_url IS NULL THEN '^https?://[^/?#@[:space:][:cntrl:]]+(/[^?#[:space:][:cntrl:]]*)?$'::text
+    ELSE '^[^[:space:][:cntrl:]]+( +[^[:space:][:cntrl:]]+)*$'::text
+END),
     CHECK (jwks IS NULL OR NOT jwks_url IS DISTINCT FROM 'https://jwks:inline'::text),
     CHECK (length(jwks_url) <= 512 AND jwks_url ~ '^https?://[^/?#@[:space:][:cntrl:]]+(/[^#[:space:][:cntrl:]]*)?$'::text),
     CHECK (queengate.valid_claim_rules(rules))
@@ -1413,8 +1425,9 @@ AS $function$
     SELECT CASE WHEN jsonb_typeof(p_condition) <> 'object' THEN false ELSE
         p_condition - ARRAY['claim', 'value', 'prefix'] = '{}'
         AND NOT p_condition ?& ARRAY['value', 'prefix']
-        AND queengate.valid_plain_rule(jsonb_build_object(
-            'claim', p_condition -> 'claim', 'value', coalesce(p_condition -> 'value', p_condition -> 'prefix'), 'roles', '["viewer"]'::jsonb))
+        AND queengate.valid_plain_rule(jsonb_build_object('claim', p_condition -> 'claim', 'roles', '["viewer"]'::jsonb, 'value',
+            CASE WHEN jsonb_typeof(p_condition -> 'value') = 'boolean' THEN '"any"'
+                ELSE coalesce(p_condition -> 'value', p_condition -> 'prefix') END))
     END
 $function$;
 

@@ -25,10 +25,13 @@ func (v *Verifier) parseExternal(snap *plans.Snapshot, i *plans.Issuer, token st
 		return s, err
 	}
 	src.keys.Refresh(r.Now)
-	if src.keys.Generation() == generation && src.keys.Usable(r.Now) == usable {
-		return nil, err
+	if src.keys.Generation() != generation || src.keys.Usable(r.Now) != usable {
+		return v.turns.run(i.Tenant, r, parse)
 	}
-	return v.turns.run(i.Tenant, r, parse)
+	if refusal, ok := errors.AsType[*bearer.Refusal](err); ok && refusal.Reason == bearer.KeysUnavailable {
+		err = bearer.Refuse(bearer.KeysUnavailable, src.keys.Failure()) // err is from before the fetch
+	}
+	return nil, err
 }
 
 func (v *Verifier) parseWithKnownKeys(i *plans.Issuer, src *source, token string, r *Request) (*session, error) {
@@ -52,7 +55,7 @@ func (v *Verifier) parseWithKnownKeys(i *plans.Issuer, src *source, token string
 	s.principal.JTI = issuedID(i, c.ID)
 	f := &External{Issuer: i, Subject: c.Subject, qualified: qualifiedSubject(i, c.Subject), source: src, generation: generation}
 	for n := range i.Rules {
-		if rule := &i.Rules[n]; rule.Matches(c.Values) {
+		if rule := &i.Rules[n]; rule.Matches(c.At) {
 			f.Rules = append(f.Rules, rule)
 			f.notePartition(rule, c)
 		}

@@ -1,6 +1,9 @@
 package auth
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -41,6 +44,17 @@ type External struct {
 	qualified  string // see Principal.Subject
 	source     *source
 	generation uint64 // of the keys that verified it
+}
+
+// RuleNames names the rules that the token matches on a cluster. A rule without a name is given by its position.
+func (f *External) RuleNames(c *plans.Cluster) (names []string) {
+	for n := range f.Issuer.Rules {
+		rule := &f.Issuer.Rules[n]
+		if slices.Contains(f.Rules, rule) && rule.Covers(c) {
+			names = append(names, cmp.Or(rule.Name, fmt.Sprintf("rules[%d]", n)))
+		}
+	}
+	return names
 }
 
 // Subject is what a broker stores as a message's producer: the key's public id, the user, or the issuer's name with the

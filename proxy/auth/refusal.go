@@ -13,6 +13,8 @@ type TokenRefusal struct {
 	Reason  wire.TokenReason
 	Issuer  *plans.Issuer // the addressed tenant's issuer that the token names, or nil
 	Subject string        // as Principal.Subject, or "" if unknown
+
+	KeysError string // why the issuer's keys cannot be fetched; for the tenant, not for the token's sender
 }
 
 // Error implements error.
@@ -55,7 +57,7 @@ var tokenReasons = map[bearer.Reason]wire.TokenReason{
 	bearer.WrongIssuer:          wire.TokenUnknownIssuer,
 	bearer.UnsupportedAlgorithm: wire.TokenAlgorithm,
 	bearer.UnknownKey:           wire.TokenUnknownKey,
-	bearer.KeysUnavailable:      wire.TokenUnknownKey,
+	bearer.KeysUnavailable:      wire.TokenKeysUnavailable,
 	bearer.BadSignature:         wire.TokenSignature,
 	bearer.Expired:              wire.TokenExpired,
 	bearer.NotYetValid:          wire.TokenNotYetValid,
@@ -75,6 +77,7 @@ func refuseToken(err error, issuer *plans.Issuer) *wire.Error {
 	}
 	t.Reason = tokenReasons[cause.Reason]
 	if cause.Reason == bearer.KeysUnavailable {
+		t.KeysError = bearer.PublicCause(cause.Unwrap())
 		return wire.Wrap(wire.KeysUnavailable, t)
 	}
 	if cause.Claims == nil {

@@ -15,6 +15,7 @@ import (
 // KeyStore keeps issuers' fetched keys outside the process. See plans.IssuerKeyStore.
 type KeyStore interface {
 	Save(ctx context.Context, i *plans.Issuer, set []byte, age time.Duration) error
+	SaveFailure(ctx context.Context, i *plans.Issuer, cause string, age time.Duration) error
 	Load(ctx context.Context, i *plans.Issuer) (set []byte, age time.Duration, err error)
 }
 
@@ -30,23 +31,38 @@ type keySaver struct {
 	wake chan struct{} // capacity 1
 
 	mu      sync.Mutex // guards unsaved
-	unsaved map[uuid.UUID]*fetchedKeys
+	unsaved map[outcome]*fetchedKeys
 }
 
+// outcome keeps an issuer's failure from replacing its unsaved set.
+type outcome struct {
+	issuer uuid.UUID
+	failed bool
+}
+
+// fetchedKeys has either a set or the cause of a failure.
 type fetchedKeys struct {
-	issuer *plans.Issuer
-	set    []byte
-	at     time.Time
+	issuer  *plans.Issuer
+	set     []byte
+	failure string
+	at      time.Time
+}
+
+func (k *fetchedKeys) saveTo(ctx context.Context, store KeyStore) error {
+	if k.set == nil {
+		return store.SaveFailure(ctx, k.issuer, k.failure, time.Since(k.at))
+	}
+	return store.Save(ctx, k.issuer, k.set, time.Since(k.at))
 }
 
 func newKeySaver(cfg ExternalConfig) *keySaver {
-	return &keySaver{cfg: cfg, wake: make(chan struct{}, 1), unsaved: map[uuid.UUID]*fetchedKeys{}}
+	return &keySaver{cfg: cfg, wake: make(chan struct{}, 1), unsaved: map[outcome]*fetchedKeys{}}
 }
 
 func (s *keySaver) add(keys *fetchedKeys) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unsaved[keys.issuer.ID] = keys
+	s.unsaved[outcome{keys.issuer.ID, keys.set == nil}] = keys
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -83,7 +99,7 @@ func (s *keySaver) flush(ctx context.Context) error {
 	unsaved := maps.Clone(s.unsaved)
 	s.mu.Unlock()
 	for id, keys := range unsaved {
-		if err := s.cfg.Store.Save(ctx, keys.issuer, keys.set, time.Since(keys.at)); err != nil {
+		if err := keys.saveTo(ctx, s.cfg.Store); err != nil {
 			return err
 		}
 		s.mu.Lock()
@@ -102,13 +118,24 @@ type keyBackup struct {
 	last   *fetchedKeys
 }
 
-// Save implements bearer.Backup. Anyone can cause a fetch every few seconds, so an unchanged set is saved less often.
+// Save implements bearer.Backup.
 func (b *keyBackup) Save(set []byte, fetched time.Time) {
-	if b.last != nil && bytes.Equal(b.last.set, set) && fetched.Sub(b.last.at) < b.saver.cfg.Refresh/2 {
+	b.add(&fetchedKeys{issuer: b.issuer, set: set, at: fetched})
+}
+
+// SaveFailure implements bearer.Backup.
+func (b *keyBackup) SaveFailure(cause string, at time.Time) {
+	b.add(&fetchedKeys{issuer: b.issuer, failure: cause, at: at})
+}
+
+// add saves an unchanged result less often, because anyone can cause a fetch every few seconds.
+func (b *keyBackup) add(next *fetchedKeys) {
+	unchanged := b.last != nil && bytes.Equal(b.last.set, next.set) && b.last.failure == next.failure
+	if unchanged && next.at.Sub(b.last.at) < b.saver.cfg.Refresh/2 {
 		return
 	}
-	b.last = &fetchedKeys{issuer: b.issuer, set: set, at: fetched}
-	b.saver.add(b.last)
+	b.last = next
+	b.saver.add(next)
 }
 
 // Load implements bearer.Backup.

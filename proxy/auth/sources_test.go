@@ -85,6 +85,10 @@ func (s *flakyStore) Save(_ context.Context, _ *plans.Issuer, set []byte, _ time
 	return nil
 }
 
+func (*flakyStore) SaveFailure(context.Context, *plans.Issuer, string, time.Duration) error {
+	return nil
+}
+
 func (s *flakyStore) Load(context.Context, *plans.Issuer) ([]byte, time.Duration, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

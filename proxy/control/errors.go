@@ -74,7 +74,7 @@ var constraintRules = map[string]string{
 	"email_check":             "expected an email address",
 	"cells_database_id_check": "expected the id that a broker reports, such as 20261102-091407-532871",
 	"cells_base_url_check":    "expected [dns+]http://host:port without a path; separate several with commas",
-	"issuers_issuer_check":    "expected an http or https URL of at most 512 characters, without a query",
+	"issuers_issuer_check":    "expected the iss claim, up to 512 characters; without jwks_url or jwks, an HTTP(S) URL with no query",
 	"issuers_jwks_url_check":  "expected an http or https URL of at most 512 characters",
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,6 +34,8 @@ const (
 	labelRule = "1 to 200 characters without control characters"
 )
 
+var slugPattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+
 // newSchemas returns the JSON schemas of the routes' bodies, with our own string formats spelled out as patterns.
 func newSchemas(routes []route) huma.Registry {
 	registry := huma.NewMapRegistry("#/components/schemas/", huma.DefaultSchemaNamer)
@@ -46,7 +49,7 @@ func newSchemas(routes []route) huma.Registry {
 		for _, p := range schema.Properties {
 			switch p.Format {
 			case "slug":
-				p.Pattern, p.PatternDescription = `^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`, slugRule
+				p.Pattern, p.PatternDescription = slugPattern.String(), slugRule
 			case "label":
 				p.Pattern, p.PatternDescription = `^[^\x00-\x1f\x7f-\x9f]{1,200}$`, labelRule
 			case "audience":
@@ -174,6 +177,9 @@ func decodeError(err error) error {
 		return badField(fieldAt(e.JSONPointer), "expected %s", describeType(e.GoType))
 	}
 	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		if errors.Is(err, jsontext.ErrDuplicateName) {
+			return badField(fieldAt(e.JSONPointer), "is given more than once; keep only one")
+		}
 		return badField(fieldAt(e.JSONPointer), "invalid JSON at byte %d: %v", e.ByteOffset, e.Err)
 	}
 	return badField("", "expected a JSON object as the request body")

@@ -52,5 +52,5 @@ var singleClaims = []string{claimName("sub"), claimName("azp"), claimName("clien
 
 // implies reports whether every value that meets x also meets y.
 func implies(x, y wire.ClaimCondition) bool {
-	return y.Value != "" && x.Value == y.Value || y.Prefix != "" && strings.HasPrefix(x.Value+x.Prefix, y.Prefix)
+	return y.Value != nil && x.Value == y.Value || y.Prefix != "" && strings.HasPrefix(textOf(x), y.Prefix)
 }

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/queengate/queengate/internal/keyrules"
 	"github.com/queengate/queengate/wire"
@@ -38,13 +39,7 @@ func storedRules(c *call, rules []wire.ClaimRule) ([]any, error) {
 		}
 		stored[i] = storedForm(r)
 	}
-	bad, err := value[*int](c, "rules", `SELECT min(n) - 1 FROM jsonb_array_elements($1) WITH ORDINALITY r (rule, n)
-		WHERE NOT queengate.valid_claim_rule(rule)`, stored)
-	if bad != nil {
-		return nil, badField(fmt.Sprintf("rules[%d]", *bad),
-			"expected each claim to be a name or up to 8 nested names, at least one role or scope, and optionally 1 to 64 cluster slugs")
-	}
-	return stored, err
+	return stored, nil
 }
 
 // storedForm moves the rights of a rule to where a release that does not know all its fields cannot find them. That release's admin
@@ -58,7 +53,8 @@ func storedForm(r wire.ClaimRule) any {
 	if r.PartitionClaim != nil {
 		stored.Confined, stored.Restricted = stored.Restricted, nil
 	}
-	if r.PartitionClaim != nil || r.Prefix != "" || len(r.When) > 0 || r.Name != "" || len(r.Limits) > 0 {
+	_, hasText := r.Value.(string) // otherwise it has a prefix or a boolean
+	if !hasText || r.PartitionClaim != nil || len(r.When) > 0 || r.Name != "" || len(r.Limits) > 0 {
 		return map[string]storedRule{"extended": stored}
 	}
 	stored.When, stored.Limits = nil, nil // they may be empty rather than absent
@@ -67,9 +63,20 @@ func storedForm(r wire.ClaimRule) any {
 
 func checkRule(c *call, field string, r wire.ClaimRule) error {
 	for name, condition := range conditionsOf(field, r) {
-		if (condition.Value == "") == (condition.Prefix == "") {
-			return badField(name, "give either value or prefix")
+		if err := checkCondition(name, condition); err != nil {
+			return err
 		}
+	}
+	isInvalidSlug := func(slug string) bool { return !slugPattern.MatchString(slug) }
+	switch {
+	case len(r.Roles)+len(r.Scopes) == 0:
+		return badField(field+".roles", `the rule grants nothing; list a role, such as "producer", or give scopes`)
+	case r.Clusters != nil && len(r.Clusters) == 0:
+		return badField(field+".clusters", "is empty; list at least one cluster, or leave the field out for all clusters")
+	case slices.ContainsFunc(r.Clusters, isInvalidSlug):
+		return badField(field+".clusters", "expected slugs of %s", slugRule)
+	case r.PartitionClaim != nil && !isClaim(r.PartitionClaim):
+		return badField(field+".partition_claim", "expected %s", claimRule)
 	}
 	if bad := keyrules.CheckPartitionClaim(field+".", r); bad != nil {
 		return invalid(bad)
@@ -78,6 +85,47 @@ func checkRule(c *call, field string, r wire.ClaimRule) error {
 		return err
 	}
 	return checkLimits(c, field+".limits", r.Limits, nil, keyrules.LimitNames)
+}
+
+const (
+	maxClaimDepth       = 8
+	maxClaimNameLength  = 200
+	maxClaimValueLength = 512
+
+	claimRule = "a name of 1 to 200 characters, or a list of 1 to 8 such names for a nested claim"
+)
+
+func checkCondition(field string, c wire.ClaimCondition) error {
+	_, isBool := c.Value.(bool)
+	switch {
+	case !isClaim(c.Claim):
+		return badField(field+".claim", "expected %s", claimRule)
+	case (c.Value == nil) == (c.Prefix == ""):
+		return badField(field, "give either value or prefix")
+	case c.Value != nil && !isBool && !isText(c.Value, maxClaimValueLength):
+		return badField(field+".value", "expected true, false, or a string of 1 to %d characters", maxClaimValueLength)
+	}
+	return nil
+}
+
+func isClaim(claim any) bool {
+	names := asList(claim)
+	isInvalid := func(name any) bool { return !isText(name, maxClaimNameLength) }
+	return len(names) > 0 && len(names) <= maxClaimDepth && !slices.ContainsFunc(names, isInvalid)
+}
+
+// isText reports whether a JSON value is a string of 1 to most characters.
+func isText(value any, most int) bool {
+	text, _ := value.(string)
+	return text != "" && utf8.RuneCountInString(text) <= most
+}
+
+// asList returns a JSON list as it is, and any other value as a list of one.
+func asList(value any) []any {
+	if list, ok := value.([]any); ok {
+		return list
+	}
+	return []any{value}
 }
 
 // conditionsOf yields a rule's own condition and those in its when, each with the name of its field.
@@ -92,6 +140,12 @@ func conditionsOf(field string, r wire.ClaimRule) iter.Seq2[string, wire.ClaimCo
 			}
 		}
 	}
+}
+
+// textOf returns a condition's string value or prefix, or "" if it tests for a boolean.
+func textOf(c wire.ClaimCondition) string {
+	value, _ := c.Value.(string)
+	return value + c.Prefix
 }
 
 const maxRuleWarnings = 5
@@ -127,7 +181,7 @@ func warnOfCondition(field string, c wire.ClaimCondition) (warnings []string) {
 		nested := strings.ReplaceAll(name, ".", `", "`)
 		warnings = append(warnings, fmt.Sprintf(`%s: %q is read as one name; for a nested claim, write ["%s"].`, field, name, nested))
 	}
-	if strings.HasSuffix(c.Value+c.Prefix, "*") {
+	if strings.HasSuffix(textOf(c), "*") {
 		warnings = append(warnings, field+": * is not a wildcard; give the text before it as prefix.")
 	}
 	return warnings

@@ -7,16 +7,17 @@ import (
 	"strings"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/wire"
 )
 
+// An issuer opens all the tenant's clusters, so the tenants scope alone is not enough.
+const issuerScopes = scopeTenants | scopeClusters
+
 func issuerRoutes() []route {
 	const issuer = "/issuers/{issuer}"
-	// An issuer opens all the tenant's clusters, so the tenants scope alone is not enough.
-	issuers := under("/tenants/{tenant}", scopeTenants|scopeClusters, roleTenantAdmin, []route{
+	issuers := under("/tenants/{tenant}", issuerScopes, roleTenantAdmin, []route{
 		{method: "GET", console: "/issuers", summary: "List token issuers", query: paged(), handler: noBody(listIssuers)},
 		{method: "GET", console: issuer, summary: "Get a token issuer", handler: noBody(getIssuer)},
 		{method: "PUT", console: issuer, summary: "Create or replace a token issuer", upserts: true, handler: withBody(putIssuer)},
@@ -36,12 +37,17 @@ func issuerRoutes() []route {
 const selectIssuers = `SELECT id, name, issuer, algorithms, active, created_at, jwks,
 		CASE WHEN jwks IS NULL THEN jwks_url END AS jwks_url,
 		coalesce(to_jsonb(audiences), to_jsonb(audience)) AS audience,
-		ARRAY(SELECT rule - ARRAY['restricted', 'confined'] || coalesce(rule -> 'restricted', rule -> 'confined', '{}')
-			FROM jsonb_array_elements(i.rules) WITH ORDINALITY r (stored, n), coalesce(stored -> 'extended', stored) AS rule ORDER BY n) AS rules
-	FROM queengate.issuers i WHERE tenant_id = $1`
+		queengate.given_rules(rules) AS rules
+	FROM queengate.issuers WHERE tenant_id = $1`
+
+// selectIssuersWithKeyFetch is only for lists, because clients send a single issuer back with the fields that they do not know.
+const selectIssuersWithKeyFetch = `SELECT i.*, CASE WHEN coalesce(fetched_at, failed_at) IS NOT NULL THEN
+			json_build_object('fetched_at', fetched_at, 'failed_at', failed_at, 'error', cause) END AS key_fetch
+	FROM (` + selectIssuers + `) i LEFT JOIN queengate.issuer_keys k ON k.issuer_id = i.id
+	LEFT JOIN queengate.issuer_failures f ON f.issuer_id = i.id AND failed_at > coalesce(fetched_at, '-infinity')`
 
 func listIssuers(c *call) (wire.List[wire.Issuer], error) {
-	page, err := list[wire.Issuer](c, listing{sql: selectIssuers, args: []any{c.tenant}, key: "name"})
+	page, err := list[wire.Issuer](c, listing{sql: selectIssuersWithKeyFetch, args: []any{c.tenant}, key: "name"})
 	if err != nil {
 		return page, err
 	}
@@ -94,13 +100,9 @@ const (
 )
 
 func checkAudience(audience any) error {
-	names, isList := audience.([]any)
-	if !isList {
-		names = []any{audience}
-	}
+	names := asList(audience)
 	isInvalid := func(name any) bool {
-		text, _ := name.(string)
-		return text == "" || utf8.RuneCountInString(text) > maxAudienceLength || strings.ContainsFunc(text, unicode.IsControl)
+		return !isText(name, maxAudienceLength) || strings.ContainsFunc(name.(string), unicode.IsControl)
 	}
 	if len(names) == 0 || len(names) > maxAudiences || slices.ContainsFunc(names, isInvalid) {
 		return badField("audience", "expected a string of 1 to %d characters without control characters, or a list of 1 to %d such strings",
@@ -157,7 +159,19 @@ func revokeIssuerTokens(c *call, in wire.TokenRevocation) (wire.OK, error) {
 	if in.JTI != nil {
 		return c.act("SELECT queengate.revoke_issuer_token($1, $2, $3, $4)", c.tenant, issuer.Name, in.JTI, in.ExpiresAt)
 	}
-	return c.act("SELECT queengate.revoke_issuer_tokens($1, $2, $3, coalesce($4, clock_timestamp()))", c.tenant, issuer.Name, in.Subject, in.Before)
+	const sql = "SELECT queengate.revoke_issuer_tokens($1, $2, sub, coalesce($4, clock_timestamp())) FROM unnest($3::text[]) sub"
+	return c.act(sql, c.tenant, issuer.Name, meantSubjects(issuer.Name, in.Subject), in.Before)
+}
+
+// meantSubjects returns the sub claims that a revocation may mean; nil among them means all. Refusals, messages and the audit log show a
+// subject as issuer:sub, but a real sub can begin that way too.
+func meantSubjects(issuer string, subject *string) []*string {
+	if subject != nil {
+		if sub, found := strings.CutPrefix(*subject, issuer+":"); found && sub != "" {
+			return []*string{subject, &sub}
+		}
+	}
+	return []*string{subject}
 }
 
 func checkRevocationCount(c *call, issuer wire.Issuer) error {

@@ -89,7 +89,7 @@ func patchMember(c *call, in memberPatch) (wire.Member, error) {
 }
 
 // removalChoices are the query parameters of the routes that remove a person.
-var removalChoices = []string{"revoke_keys", "disable_webhooks"}
+var removalChoices = []string{"revoke_keys", "disable_webhooks", "disable_issuers"}
 
 func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
 	revoke, err := revokesKeys(c)
@@ -114,7 +114,14 @@ func removeMember(c *call, ref string) (wire.MemberRemoval, error) {
 	if err == nil {
 		err = disableWebhooksIfAsked(c, webhooks)
 	}
-	return wire.MemberRemoval{OK: true, Keys: keys, Webhooks: webhooks}, err
+	if err != nil {
+		return wire.MemberRemoval{}, err
+	}
+	issuers, err := issuersOfMember(c, member.UserID)
+	if err == nil {
+		err = disableIssuersIfAsked(c, issuers)
+	}
+	return wire.MemberRemoval{OK: true, Keys: keys, Webhooks: webhooks, Issuers: issuers}, err
 }
 
 func resetMember(c *call) (*wire.Link, error) {

@@ -41,6 +41,7 @@ var parameterDocs = map[string]string{
 	"limit_name":          "The short name of a plan's limit, such as msgs or payload.",
 	"actor":               "An actor's kind, id, email address or name. If no actor has that whole name, a part of one.",
 	"creator":             "Email address or id of a user, or id of an API key.",
+	"disable_issuers":     "true also disables the tenant's issuers that the member created or changed.",
 	"disable_webhooks":    "true also disables the webhooks that the member created or changed.",
 	"revoke_keys":         "true also revokes the API keys that the member created.",
 	"from":                "RFC 3339 time, inclusive.",

@@ -36,6 +36,8 @@ type person struct {
 	SSOLinked   bool            `json:"sso_linked" doc:"Whether they have linked the tenant's own provider."`
 	LastLoginAt *time.Time      `json:"last_login_at" etag:"-"`
 	Clusters    []personCluster `json:"clusters" doc:"Those in which they have a role, an invitation or a valid key."`
+
+	Issuers []wire.MemberIssuer `json:"issuers,omitzero" doc:"The enabled ones that they created or changed. Absent in lists."`
 }
 
 type personCluster struct {
@@ -51,6 +53,8 @@ type personCluster struct {
 
 type personRemoval struct {
 	Clusters []personCluster `json:"clusters" doc:"The roles and invitations that have ended, and the person's keys."`
+
+	Issuers []wire.MemberIssuer `json:"issuers,omitzero" doc:"Those that were enabled and that the person created or changed."`
 }
 
 // selectPeople reads the tenant $1. With a cluster $2, it has only that cluster's members and invitations. An invitation never
@@ -105,6 +109,9 @@ func getPerson(c *call) (person, error) {
 			p.Clusters[i].Webhooks, err = webhooksOfMember(c, cluster.ID, p.UserID)
 		}
 	}
+	if err == nil && p.UserID != "" {
+		p.Issuers, err = issuersOfMember(c, p.UserID)
+	}
 	return p, err
 }
 
@@ -125,5 +132,8 @@ func removePerson(c *call) (personRemoval, error) {
 			err = disableWebhooksIfAsked(c, cluster.Webhooks)
 		}
 	}
-	return personRemoval{p.Clusters}, err
+	if err == nil {
+		err = disableIssuersIfAsked(c, p.Issuers)
+	}
+	return personRemoval{p.Clusters, p.Issuers}, err
 }

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -210,18 +210,17 @@ func (p tenantProvider) checkToken(token *oidc.IDToken) (code string, err error)
 		return "sso_provider", publicError("the ID token has no usable subject")
 	}
 	for name, want := range p.RequiredClaims {
-		values, isList := claims[name].([]any)
-		if !isList {
-			values = []any{claims[name]}
-		}
-		if !slices.ContainsFunc(values, func(v any) bool {
-			flag, isFlag := v.(bool)
-			return v == want || isFlag && strconv.FormatBool(flag) == want
-		}) {
+		if !meetsRequirement(name, want, claims[name]) {
 			return "sso_denied", publicError(fmt.Sprintf("the ID token lacks the required value of the claim %q", name))
 		}
 	}
 	return "", nil
+}
+
+// meetsRequirement tests a required claim. The settings have only strings, so "true" and "false" also stand for the booleans.
+func meetsRequirement(name, want string, claim any) bool {
+	has := func(value any) bool { return plans.ClaimCondition{Claim: []string{name}, Value: value}.MetBy(claim) }
+	return has(want) || want == "true" && has(true) || want == "false" && has(false)
 }
 
 // publicError is a cause that quotes no response.

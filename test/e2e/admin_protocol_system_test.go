@@ -84,7 +84,7 @@ func TestAdminRefusalsNameTheFieldAndChangeNothing(t *testing.T) {
 		{400, keys, aKey + `"allowed_cidrs":["10.0.0.1/8"]}`, "allowed_cidrs[0]"},
 		{400, keys, aKey + `"limits":{"max_queues":1}}`, "limits.max_queues"},
 		{400, "PUT " + issuer, `{"issuer":"id","audience":"q","rules":[]}`, "issuer"},
-		{400, "PUT " + issuer, anIssuer + `"rules":[{"claim":"sub","value":"v"}]}`, "rules[0]"},
+		{400, "PUT " + issuer, anIssuer + `"rules":[{"claim":"sub","value":"v"}]}`, "rules[0].roles"},
 		{400, "POST " + issuer + "/revoke", `{"jti":"a"}`, "expires_at"},
 		{400, "POST " + issuer + "/revoke", `{"subject":null}`, "subject"},
 		{400, "POST " + issuer + "/revoke", `{"before":"2999-01-01T00:00:00Z"}`, "before"},

@@ -66,10 +66,10 @@ func confinedRulesAreChecked(w *issuerTenant) {
 		{m{"partition_claim": nil}, "rules[0].group"},
 		{m{"group": ".."}, "rules[0].group"},
 		{m{"group": strings.Repeat("g", 513)}, "rules[0].group"},
-		{m{"partition_claim": ""}, "rules[0]"},
-		{m{"partition_claim": []string{}}, "rules[0]"},
-		{m{"partition_claim": false}, "rules[0]"},
-		{m{"scopes": nil}, "rules[0]"},
+		{m{"partition_claim": ""}, "rules[0].partition_claim"},
+		{m{"partition_claim": []string{}}, "rules[0].partition_claim"},
+		{m{"partition_claim": false}, "rules[0].partition_claim"},
+		{m{"scopes": nil}, "rules[0].roles"},
 	} {
 		w.op.want(400, "PUT "+w.path(), w.settings(m{"rules": []m{usersRule(c.changes)}})).has(`{"field": %q}`, c.field)
 	}

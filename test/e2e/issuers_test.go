@@ -97,13 +97,20 @@ func TestIssuers(t *testing.T) {
 	// Not parallel, because its subtests are: see stack.ReserveCore.
 	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{localIssuers}})
 	for name, test := range map[string]func(*issuerTenant){
-		"validation":  issuerSettingsAreChecked,
-		"warnings":    issuerMistakesGetAWarning,
-		"conditions":  issuerConditionsAndAudiencesApply,
-		"inline keys": issuerInlineKeysApply,
-		"refusals":    refusedTokensAreExplained,
-		"console":     tokensReadLimitsAndMetrics,
-		"kafka":       kafkaFollowsTheIssuersRules,
+		"validation":     issuerSettingsAreChecked,
+		"warnings":       issuerMistakesGetAWarning,
+		"conditions":     issuerConditionsAndAudiencesApply,
+		"inline keys":    issuerInlineKeysApply,
+		"booleans":       rulesKeepBooleansAndStringsApart,
+		"common issuers": commonIssuersCanBeUsed,
+		"rule names":     refusalsNameTheRules,
+		"shown subject":  aSubjectIsRevokedAsShown,
+		"key state":      issuersReportFailedFetches,
+		"audit":          editsOfRulesAreAudited,
+		"removal":        removingAMemberNamesTheirIssuers,
+		"refusals":       refusedTokensAreExplained,
+		"console":        tokensReadLimitsAndMetrics,
+		"kafka":          kafkaFollowsTheIssuersRules,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -133,8 +140,21 @@ func issuerSettingsAreChecked(w *issuerTenant) {
 			{"audience": []string{"a", strings.Repeat("a", 513)}},
 		},
 		"rules[0]": {
-			rule(m{"claim": "c"}), rule(m{"claim": "c", "value": "v", "prefix": "p"}), when(m{"claim": 1, "value": "v"}),
+			rule(m{"claim": "c"}), rule(m{"claim": "c", "value": "v", "prefix": "p"}), rule(m{"claim": "c", "value": false, "prefix": "p"}),
 		},
+		"rules[0].claim": {
+			rule(m{"claim": "", "value": "v"}), rule(m{"claim": []string{}, "value": "v"}),
+			rule(m{"claim": slices.Repeat([]string{"a"}, 9), "value": "v"}),
+		},
+		"rules[0].value": {rule(m{"claim": "c", "value": 1}), rule(m{"claim": "c", "value": ""}), rule(m{"claim": "c", "value": []string{"v"}})},
+		"rules[0].roles": {{"rules": []m{{"claim": "c", "value": "v", "roles": []string{}}}}},
+		"rules[0].clusters": {
+			rule(m{"claim": "c", "value": "v", "clusters": []string{}}), rule(m{"claim": "c", "value": "v", "clusters": []string{"A"}}),
+			rule(m{"claim": "c", "value": "v", "clusters": slices.Repeat([]string{"a"}, 65)}),
+		},
+		"rules[0].when[0].claim":   {when(m{"claim": 1, "value": "v"})},
+		"algorithms[0]":            {{"algorithms": []string{"HS256"}}},
+		"issuer":                   {{"issuer": "sts.example.com"}, {"issuer": "sts ", "jwks_url": w.url}, {"issuer": "", "jwks_url": w.url}},
 		"rules[0].prefix":          {rule(m{"claim": "c", "prefix": ""})},
 		"rules[0].when":            {when(slices.Repeat([]m{{"claim": "d", "value": "v"}}, 9)...)},
 		"rules[0].when[0]":         {when(m{"claim": "d"}), when(m{"claim": "d", "value": "v", "prefix": "p"})},
@@ -153,12 +173,20 @@ func issuerSettingsAreChecked(w *issuerTenant) {
 		}
 	}
 
+	const repeated = `{"issuer": "https://id.test", "audience": "q",
+		"rules": [{"claim": "c", "value": "v", "roles": ["viewer"], "when": [{"claim": "d", "value": "v"}], "when": []}]}`
+	_, admin := w.op.newMember(w.cluster.slug, "admin")
+	const twice = `{"field": "rules[0].when", "error": "rules[0].when: is given more than once; keep only one"}`
+	w.op.want(400, "PUT "+w.path(), repeated).has(twice)
+	admin.want(400, "PUT /api/console/issuers/corp", repeated).has(twice)
+
 	restricted := m{"name": "ci", "claim": "c", "prefix": "p", "only": m{"consume": []string{"a"}}, "limits": m{"max_req_per_sec": 5}}
 	for _, changes := range []m{
 		{"audience": "1"},
 		{"audience": []string{"a"}},
 		{"audience": []string{"b", "a"}},
 		keys(w.key.jwk(), forEncryption),
+		rule(m{"claim": "c", "value": false}), when(m{"claim": "d", "value": true}),
 		rule(restricted), when(m{"claim": []string{"a", "b"}, "prefix": "p"}),
 	} {
 		want, err := json.Marshal(changes)
@@ -230,7 +258,7 @@ func refusedTokensAreExplained(w *issuerTenant) {
 		listed, visible bool
 	}{
 		{w.op.with(key(w.token(w.key, nil))), 401, "no_cluster", false, false},
-		{w.as(w.key, m{"iss": w.url + "/"}), 401, "unknown_issuer", false, false},
+		{w.as(w.key, m{"iss": w.url + "/"}), 401, "unknown_issuer", true, false},
 		{w.as(newSigningKey(w.t), nil), 401, "signature", true, false},
 		{w.as(w.key, m{"exp": 1}), 401, "expired", true, true},
 		{w.as(w.key, m{"sub": subject}), 401, "revoked", true, true},
@@ -243,7 +271,8 @@ func refusedTokensAreExplained(w *issuerTenant) {
 		id := response.text("request_id")
 		refusal := w.op.get("/refusals/"+id).has(`{"reason": %q}`, c.reason)
 		listed := slices.Contains(w.op.get("/refusals?cluster="+w.cluster.slug).column("request_id"), id)
-		if listed != c.listed || (refusal.text("issuer") == "corp") != c.listed || strings.Contains(string(refusal.body), "eyJ") {
+		namesIssuer := c.listed && c.reason != "unknown_issuer"
+		if listed != c.listed || (refusal.text("issuer") == "corp") != namesIssuer || strings.Contains(string(refusal.body), "eyJ") {
 			w.t.Errorf("%s: listed %t as %s", c.reason, listed, refusal.body)
 		}
 	}
@@ -318,6 +347,6 @@ func TestAnIssuersKeysOutliveTheGateway(t *testing.T) {
 	known.as(newSigningKey(t), nil).with(fresh).pushOne(401)
 	for _, w := range []*issuerTenant{expired, unknown} {
 		id := w.as(w.key, nil).with(fresh).pushOne(503).has(`{"code": "keys_unavailable", "retryable": true}`).text("request_id")
-		w.op.with(fresh).get("/refusals/"+id).has(`{"issuer": "corp", "cluster": %q}`, w.cluster.slug)
+		w.op.with(fresh).get("/refusals/"+id).has(`{"issuer": "corp", "cluster": %q, "reason": "keys_unavailable"}`, w.cluster.slug)
 	}
 }

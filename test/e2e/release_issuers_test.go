@@ -48,6 +48,33 @@ func TestReleasedGatewayAppliesTodaysIssuers(t *testing.T) {
 	check(old.Addr)
 }
 
+// A gateway of 0.11.0 must neither skip a condition on a boolean nor read it as a string.
+func TestReleasedGatewayDropsARuleWithABoolean(t *testing.T) {
+	rel := lastRelease(t)
+	s := start(t, stack.Options{Env: []string{localIssuers}})
+	w, producer := newIssuerTenant(t, s), []string{"producer"}
+	w.cluster.override(t, `{"max_batch_items": 1}`)
+	w.put(m{"issuer": "sts.example.com", "jwks_url": w.url, "algorithms": []string{"ES384", "EdDSA"}, "rules": []m{
+		{"claim": "verified", "value": true, "roles": producer},
+		{"claim": "sub", "value": "job", "when": []m{{"claim": "verified", "value": true}}, "roles": producer},
+		{"claim": "sub", "value": "plain", "roles": producer},
+	}})
+	old := s.stack.NewGateway(t)
+	old.Binary = rel.server()
+	stack.StartServers(t, old)
+	push := func(status int, subject string, verified any) {
+		client := w.as(w.key, m{"iss": "sts.example.com", "sub": subject, "verified": verified}).at(old.Addr)
+		client.want(status, "POST /api/v1/push", items("q", "p", "a", 2))
+	}
+	push(413, "plain", nil)
+	for _, verified := range []any{true, "true", false, nil} {
+		push(403, "job", verified)
+	}
+	if shown := w.op.at(old.Addr).do("GET "+w.path(), nil); shown.status == 200 {
+		t.Errorf("saving what 0.11.0 shows could widen the rules: %s", shown.body)
+	}
+}
+
 func TestReleaseReadsTheIssuersOfTodaysSnapshot(t *testing.T) {
 	rel := lastRelease(t)
 	snapshotKeepsAnIssuer(t, stack.Binary(t), rel.server())

@@ -86,7 +86,7 @@ func restrictionsInTheAdminAPI(k *kafkaCluster) {
 	const rules = `[{"claim": "team", "value": "a", "roles": ["consumer"], "only": ` + teamOnly + `}, {"claim": "team", "value": "b", "scopes": ["read"]}]`
 	put(200, rules).has(`{"rules": %s}`, rules)
 	put(400, strings.Replace(rules, "consumer", "admin", 1)).has(`{"field": "rules[0].only"}`)
-	put(400, strings.Replace(rules, `"consumer"`, "", 1)).has(`{"field": "rules[0]"}`)
+	put(400, strings.Replace(rules, `"consumer"`, "", 1)).has(`{"field": "rules[0].roles"}`)
 
 	var hidden bool
 	k.ok(k.c.db.QueryRow(k.ctx, `SELECT (SELECT scopes = '{}' FROM queengate.api_keys WHERE id = $1) AND NOT rules -> 0 ?| '{roles,scopes}'

@@ -21,7 +21,7 @@ var codeFixes = map[wire.Code]string{
 	wire.Unauthorized:     "Send a valid API key or token in the Authorization header. A revoked key must be replaced.",
 	wire.AuthThrottled:    "Replace the invalid API key that this address keeps sending.",
 	wire.KeyExpired:       "Create a new API key and give it to the client.",
-	wire.Forbidden:        "Use a credential of this cluster that has the route's scope or role, from an address that it allows.",
+	wire.Forbidden:        "Use a credential of this cluster with the route's scope or role for this queue, from an allowed address.",
 	wire.ClusterUnknown:   "Send the request to the cluster's own host or to a shared host.",
 	wire.FeatureGated:     "Ask the operator for a plan that includes the feature.",
 	wire.ClusterSuspended: "Ask the operator to reactivate the cluster or its tenant. That is not possible once its deletion has begun.",
@@ -35,7 +35,7 @@ var codeFixes = map[wire.Code]string{
 var tokenFixes = map[wire.TokenReason]string{
 	wire.TokenMalformed:     "Send a JWT of at most 16 KiB with the claims iss, sub and exp.",
 	wire.TokenNoCluster:     "Send the request to the cluster's own host, or name an existing cluster in " + wire.HeaderActCluster + ".",
-	wire.TokenUnknownIssuer: "Add or enable an issuer whose URL equals the token's iss claim, including any slash at its end.",
+	wire.TokenUnknownIssuer: "Add or enable an issuer that equals the token's iss claim, including any slash at its end.",
 	wire.TokenAlgorithm:     "Have the token signed with one of the issuer's algorithms, or add the token's algorithm to them.",
 	wire.TokenUnknownKey:    "Check that the issuer's keys include the token's kid. Gateways find a new key within ten seconds.",
 	wire.TokenSignature:     "Check that the token is unchanged, and that the issuer's keys are those of its provider.",
@@ -44,6 +44,7 @@ var tokenFixes = map[wire.TokenReason]string{
 	wire.TokenAudience:      "Request the token for the issuer's audience, or add the token's aud claim to that audience.",
 	wire.TokenRevoked:       "Get a new token.",
 	wire.TokenNoRule:        "Give the issuer a rule that matches the token's claims, covers this cluster and has the route's role or scope.",
+	wire.TokenRestricted:    "Keep to the queues and routes that the token's rules allow, or add the name to a rule's only.",
 }
 
 var retryFixes = map[wire.Retry]string{
@@ -55,7 +56,7 @@ var retryFixes = map[wire.Retry]string{
 // fix says what would make a refused request pass. upgrade names a plan with a higher limit to which the tenant can switch, or is "".
 func fix(r *wire.Refusal, upgrade string) string {
 	if r.Code == wire.KeysUnavailable {
-		return "Retry after Retry-After. Check that gateways can reach the issuer's URL or jwks_url, or give the issuer its keys in jwks."
+		return "Retry after Retry-After. Check that gateways get valid keys from the issuer's URL or jwks_url, or give its keys in jwks."
 	}
 	general := cmp.Or(tokenFixes[r.Reason], codeFixes[r.Code], retryFixes[r.Code.Retry()])
 	if r.Limit == nil {

@@ -154,10 +154,20 @@ func (l *Log) Find(ctx context.Context, id, cluster uuid.UUID, now time.Time) (r
 		err = read()
 	}
 	if errors.Is(err, pgx.ErrNoRows) {
-		return r, wire.Errorf(wire.NotFound, "refusal not found: the request was not refused (a broker's 404 is no refusal), is over 24 hours old, or was left out by sampling. %s", samplingRule)
+		return r, notFound(cluster)
 	}
 	Explain(&r)
 	return r, err
+}
+
+func notFound(cluster uuid.UUID) error {
+	text := "refusal not found: the request was not refused (a broker's 404 is no refusal), is over 24 hours old, or was left out by sampling."
+	if cluster != uuid.Nil {
+		text = "refusal not found in this cluster. If the request named no cluster, or had an unknown key or a malformed token, " +
+			"the operator can look it up. Otherwise it was for another cluster, was not refused (a broker's 404 is no refusal), " +
+			"is over 24 hours old, or was left out by sampling."
+	}
+	return wire.Errorf(wire.NotFound, "%s %s", text, samplingRule)
 }
 
 // recent reads the start of a request from its id.

@@ -1,6 +1,31 @@
 -- Issuers of a tenant's own, and revocations of tokens that nobody can list.
 
--- issuer_facts is an issuer for the audit. Values of rules may be addresses of people, so they are told by their hash.
+-- given_rules converts stored rules back to the form in which the API takes them.
+CREATE OR REPLACE FUNCTION queengate.given_rules(p_rules jsonb) RETURNS jsonb[]
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT ARRAY(SELECT rule - ARRAY['restricted', 'confined'] || coalesce(rule -> 'restricted', rule -> 'confined', '{}')
+        FROM jsonb_array_elements(p_rules) WITH ORDINALITY r (stored, n), coalesce(stored -> 'extended', stored) AS rule ORDER BY n)
+$$;
+
+-- audited_rules returns the rules of p_rules that p_others lacks. The audit log cannot be erased, so a string with an email address is
+-- replaced by the start of its hash.
+CREATE OR REPLACE FUNCTION queengate.audited_rules(p_rules jsonb, p_others jsonb) RETURNS jsonb
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    WITH changed (list) AS (
+        SELECT coalesce(jsonb_agg(rule ORDER BY n), '[]')
+        FROM unnest(queengate.given_rules(p_rules)) WITH ORDINALITY r (rule, n)
+        WHERE rule NOT IN (SELECT unnest(queengate.given_rules(p_others))))
+    SELECT string_agg(CASE WHEN part[1] !~ '[^"]@[^@/: ]+[.]' THEN part[1]
+            ELSE format('"(email address %s)"', left(encode(sha256(convert_to(part[1]::jsonb #>> '{}', 'UTF8')), 'hex'), 8)) END,
+        '' ORDER BY n)::jsonb
+    FROM changed, regexp_matches(list::text, '"(?:[^"\\]|\\.)*"|[^"]+', 'g') WITH ORDINALITY p (part, n) -- strings, and the text between
+$$;
+
+-- issuer_facts is an issuer for the audit, without its rules and keys.
 CREATE OR REPLACE FUNCTION queengate.issuer_facts(p_issuer queengate.issuers) RETURNS jsonb
 LANGUAGE sql IMMUTABLE
 SET search_path = pg_catalog, pg_temp
@@ -35,10 +60,6 @@ BEGIN
             'roles some of admin, producer, consumer, viewer, scopes some of produce, consume, admin, read, read:payload, at least one of the two; clusters, if any, slugs'
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    IF NOT coalesce(cardinality(p_algorithms) > 0 AND p_algorithms <@ ARRAY['RS256', 'ES256', 'EdDSA'], false) THEN
-        RAISE EXCEPTION 'algorithms must be some of RS256, ES256, EdDSA, not %', p_algorithms
-            USING ERRCODE = 'invalid_parameter_value';
-    END IF;
     IF jsonb_typeof(p_audience) = 'array' THEN
         v_audiences := ARRAY(SELECT jsonb_array_elements_text(p_audience));
         v_audience := v_audiences[1];
@@ -54,6 +75,8 @@ BEGIN
             WHERE id = v_old.id RETURNING * INTO v_new;
         DELETE FROM queengate.issuer_keys
             WHERE issuer_id = v_old.id AND (issuer, jwks_url, algorithms) <> (p_issuer, coalesce(v_jwks_url, ''), p_algorithms);
+        DELETE FROM queengate.issuer_failures WHERE issuer_id = v_old.id
+            AND (v_old.issuer, v_old.jwks_url, v_old.algorithms) IS DISTINCT FROM (p_issuer, v_jwks_url, p_algorithms);
     ELSE
         IF (SELECT count(*) FROM queengate.issuers WHERE tenant_id = p_tenant) >= 8 THEN
             RAISE EXCEPTION 'a tenant has eight issuers at most' USING ERRCODE = 'object_not_in_prerequisite_state';
@@ -62,7 +85,8 @@ BEGIN
             VALUES (p_tenant, p_name, p_issuer, v_jwks_url, p_jwks, v_audience, v_audiences, p_algorithms, p_rules) RETURNING * INTO v_new;
     END IF;
     PERFORM queengate.audit(p_tenant, NULL, 'issuer_set', v_new.id::text, jsonb_build_object(
-        'from', CASE WHEN v_old.id IS NOT NULL THEN queengate.issuer_facts(v_old) END, 'to', queengate.issuer_facts(v_new)));
+        'from', CASE WHEN v_old.id IS NOT NULL THEN queengate.issuer_facts(v_old) END, 'to', queengate.issuer_facts(v_new),
+        'rules_removed', queengate.audited_rules(v_old.rules, p_rules), 'rules_added', queengate.audited_rules(p_rules, v_old.rules)));
     RETURN v_new.id;
 END
 $$;
@@ -111,7 +135,7 @@ BEGIN
     v_issuer := queengate.issuer(p_tenant, p_name);
     DELETE FROM queengate.issuers WHERE id = v_issuer.id;
     PERFORM queengate.audit(p_tenant, NULL, 'issuer_deleted', v_issuer.id::text,
-        queengate.issuer_facts(v_issuer));
+        queengate.issuer_facts(v_issuer) || jsonb_build_object('rules_removed', queengate.audited_rules(v_issuer.rules, '[]')));
 END
 $$;
 

@@ -58,7 +58,8 @@ func (n Need) MetBy(only *wire.Restriction) bool {
 	}
 }
 
-var errRoute = wire.Errorf(wire.Forbidden, "the credential is restricted to some queues and may not use this route")
+var errRoute = wire.Errorf(wire.Forbidden,
+	"the credential is restricted to some queues and may not use this route").Because(wire.ErrRestricted)
 
 // Refusal returns the error for a credential that has the class, but not the name.
 func (n Need) Refusal() *wire.Error {
@@ -80,5 +81,5 @@ func (n Need) Refusal() *wire.Error {
 	default:
 		return errRoute
 	}
-	return wire.Errorf(wire.Forbidden, "the credential is restricted and may not %s", action)
+	return wire.Errorf(wire.Forbidden, "the credential is restricted and may not %s", action).Because(wire.ErrRestricted)
 }

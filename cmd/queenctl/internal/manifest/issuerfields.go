@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,9 +19,9 @@ import (
 )
 
 var issuerKind = &kind{"issuer", field{"name", readSlug}, []field{
-	{"issuer", readURL(`[^?#\s\p{Cc}]*`, "a URL without a query, exactly as in the tokens' iss claim")},
+	{"issuer", scalar(parseClaimText)},
 	{"audience", readAudience},
-	{"jwks_url", readURL(`[^#\s\p{Cc}]*`, "a URL that begins with https://")},
+	{"jwks_url", scalar(parseKeysURL)},
 	{"jwks", readKeySet},
 	{"algorithms", nonEmpty(list(16, enumOf[wire.IssuerConfig]("Algorithms")))},
 	{"active", readBool},
@@ -30,7 +31,7 @@ var issuerKind = &kind{"issuer", field{"name", readSlug}, []field{
 var conditionKind = &kind{"condition", field{}, []field{
 	{"claim", readClaim},
 	{"value", readClaimValue},
-	{"prefix", readClaimValue},
+	{"prefix", readClaimPrefix},
 }, []string{"claim"}}
 
 var ruleKind = &kind{"rule", field{}, slices.Concat([]field{{"name", readLabel}}, conditionKind.fields, []field{
@@ -163,23 +164,31 @@ func readClaim(n *yaml.Node) (any, error) {
 	return oneOrList(path), err
 }
 
-// readClaimValue refuses what YAML reads as a boolean or a number. The author may mean a claim of that type, which no rule matches.
+// readClaimValue keeps true and "true" apart, as rules do.
 func readClaimValue(n *yaml.Node) (any, error) {
+	if n.Tag == "!!bool" {
+		return readBool(n)
+	}
+	return readClaimPrefix(n)
+}
+
+// readClaimPrefix refuses what YAML reads as a boolean or a number. The author may mean a claim of that type, which would not match.
+func readClaimPrefix(n *yaml.Node) (any, error) {
 	if n.Tag == "!!bool" || n.Tag == "!!int" || n.Tag == "!!float" {
-		return nil, fmt.Errorf("%s is not a string, and rules match only strings: write %[1]q if the token has it in quotes", n.Value)
+		return nil, fmt.Errorf("%s is not a string: write %[1]q if the token has it in quotes", n.Value)
 	}
 	return scalar(parseClaimText)(n)
 }
 
-// readURL returns a reader for HTTP URLs whose path matches a pattern.
-func readURL(path, rule string) reader {
-	parseURL := matching(`^https?://[^/?#@\s\p{Cc}]+(/`+path+`)?$`, rule)
-	return scalar(func(text string) (string, error) {
-		if len([]rune(text)) > maxURLLength {
-			return "", fmt.Errorf("want at most %d characters", maxURLLength)
-		}
-		return parseURL(text)
-	})
+const urlOrigin = `^https?://[^/?#@\s\p{Cc}]+`
+
+var discoverable = regexp.MustCompile(urlOrigin + `(/[^?#\s\p{Cc}]*)?$`)
+
+func parseKeysURL(text string) (string, error) {
+	if len([]rune(text)) > maxURLLength {
+		return "", fmt.Errorf("want at most %d characters", maxURLLength)
+	}
+	return matching(urlOrigin+`(/[^#\s\p{Cc}]*)?$`, "a URL that begins with https://")(text)
 }
 
 // nonEmpty refuses an empty list, for a field whose absence means "all".
@@ -238,7 +247,7 @@ func readWebKey(n *yaml.Node) (key map[string]any, _ error) {
 
 // readIssuer checks an issuer's entry, and replaces the node of its rules by their values.
 func readIssuer(e *entry) error {
-	if err := cmp.Or(e.require(), checkKeySet(e)); err != nil {
+	if err := cmp.Or(e.require(), checkKeySource(e)); err != nil {
 		return err
 	}
 	var rules []wire.ClaimRule
@@ -262,9 +271,12 @@ func readIssuer(e *entry) error {
 	return err
 }
 
-// checkKeySet makes the gateway's checks of an issuer's inline keys, if it has any.
-func checkKeySet(e *entry) error {
+// checkKeySource makes the gateway's checks of where an issuer's keys come from.
+func checkKeySource(e *entry) error {
 	set, given := e.values["jwks"].(keySet)
+	if !given && e.values["jwks_url"] == nil && !discoverable.MatchString(e.values.text("issuer")) {
+		return e.errorf("issuer", "want a URL without a query, exactly as in the tokens' iss claim; any other iss needs jwks_url or jwks")
+	}
 	if !given {
 		return nil
 	}

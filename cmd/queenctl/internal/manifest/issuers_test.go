@@ -23,13 +23,15 @@ func issuerFile(fields, rule string) []byte {
 func TestRulesAreReadAsWritten(t *testing.T) {
 	t.Parallel()
 	for rule, want := range map[string]string{
-		`claim: a, value: "1.10"`:                          `"value":"1.10"`,
-		`claim: a, value: 'true'`:                          `"value":"true"`,
-		`claim: a, value: no`:                              `"value":"no"`,
-		`claim: a, value: 2030-01-01`:                      `"value":"2030-01-01"`,
-		`claim: [z, a, z], prefix: "refs/*"`:               `"claim":["z","a","z"],"prefix":"refs/*"`,
-		`claim: [007], value: a`:                           `"claim":"007"`,
-		`claim: a, value: b, when: [{claim: c, value: d}]`: `"when":[{"claim":"c","value":"d"}]`,
+		`claim: a, value: "1.10"`:                              `"value":"1.10"`,
+		`claim: a, value: 'true'`:                              `"value":"true"`,
+		`claim: a, value: True`:                                `"value":true`,
+		`claim: a, value: b, when: [{claim: c, value: false}]`: `"when":[{"claim":"c","value":false}]`,
+		`claim: a, value: no`:                                  `"value":"no"`,
+		`claim: a, value: 2030-01-01`:                          `"value":"2030-01-01"`,
+		`claim: [z, a, z], prefix: "refs/*"`:                   `"claim":["z","a","z"],"prefix":"refs/*"`,
+		`claim: [007], value: a`:                               `"claim":"007"`,
+		`claim: a, value: b, when: [{claim: c, value: d}]`:     `"when":[{"claim":"c","value":"d"}]`,
 
 		`claim: a, value: b, when: [], scopes: [], only: unrestricted, limits: {}`: `{"claim":"a","roles":["viewer"],"value":"b"}`,
 		`claim: a, value: b, name: 1.10, limits: {max_req_per_sec: 010}`:           `"limits":{"max_req_per_sec":10},"name":"1.10"`,
@@ -50,7 +52,7 @@ func TestMistakesInRulesNameTheirLine(t *testing.T) {
 	t.Parallel()
 	const valid = "claim: a, value: b, roles: [viewer], "
 	for rule, want := range map[string]string{
-		"claim: a, value: true":                         `value: true is not a string, and rules match only strings: write "true"`,
+		"claim: a, prefix: true":                        `prefix: true is not a string: write "true"`,
 		"claim: a, value: 123":                          `write "123"`,
 		"claim: a, prefix: 1.10":                        `write "1.10"`,
 		"claim: a, value: ~":                            "value: has no value",
@@ -67,7 +69,7 @@ func TestMistakesInRulesNameTheirLine(t *testing.T) {
 		valid + "when: ":                                "want a list whose entries begin with '- claim:'",
 		valid + "when: {claim: c, value: d}":            "want a list",
 		valid + "when: [{claim: c}]":                    "condition: needs either value or prefix",
-		valid + "when: [{claim: c, value: false}]":      `write "false"`,
+		valid + "when: [{claim: c, value: 0}]":          `write "0"`,
 		valid + "limits: {max_req_per_sec: 5}":          "name: is required in a rule with limits",
 		valid + "name: First":                           `"First" is already the name of rules[0]`,
 		valid + "partition_claim: sub":                  "partition_claim: needs only",
@@ -103,6 +105,17 @@ func TestMistakesInIssuersAreRefused(t *testing.T) {
 		err := new(File).Add("f", issuerFile(fields, "claim: a, value: b, roles: [viewer]"))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v, want %s", fields, err, want)
+		}
+	}
+}
+
+func TestOnlyDiscoveryNeedsAURL(t *testing.T) {
+	t.Parallel()
+	for fields, valid := range map[string]bool{"": false, "jwks_url: https://id/key\n        algorithms: [ES384]": true} {
+		file := string(issuerFile("audience: a\n        "+fields, "claim: a, value: b, roles: [viewer]"))
+		err := new(File).Add("f", []byte(strings.Replace(file, "https://id.example.com", "sts.example.com", 1)))
+		if valid != (err == nil) || !valid && !strings.Contains(err.Error(), "needs jwks_url or jwks") {
+			t.Errorf("%q: %v", fields, err)
 		}
 	}
 }
