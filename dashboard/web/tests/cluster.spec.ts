@@ -80,7 +80,7 @@ test('restrict a key and an issuer rule to some queues', async ({ ui, server }) 
   await ui.save('Save', { Name: 'corp', 'Issuer URL': 'https://id.test', Audience: 'queues', Rules });
   await ui.click('Edit');
   await ui.save('Save', { Audience: 'events' });
-  await expect(ui.row('corp')).toContainText(/events.*billing: Consume from a\.\*/);
+  await expect(ui.row('corp')).toContainText(/events.*team is "billing".*Consume from a\.\*/);
 });
 
 test('the audit log says who deleted a queue', async ({ ui, tenant }) => {

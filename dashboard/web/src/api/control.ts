@@ -133,10 +133,19 @@ export interface ApiKey extends Key {
   last_used_at: string | null;
 }
 
-export interface IssuerRule {
-  name?: string;
-  value?: string;
+export interface ClaimCondition {
+  claim: string | string[];
+  value?: string | boolean;
   prefix?: string;
+}
+
+export interface IssuerRule extends ClaimCondition {
+  name?: string;
+  when?: ClaimCondition[];
+  roles?: string[];
+  scopes?: string[];
+  clusters?: string[];
+  limits?: Limits;
   only?: Restriction;
   partition_claim?: string | string[];
   group?: string;
@@ -152,6 +161,7 @@ export interface Issuer {
   rules: IssuerRule[];
   active: boolean;
   warning?: string;
+  key_fetch?: { fetched_at?: string; failed_at?: string; error?: string };
 }
 
 export interface AuditEntry {

@@ -1,10 +1,11 @@
 // Puts audit entries into words. The rules go by the shape of an entry, so most new actions need no change here.
-import type { AuditEntry } from '../../api/control';
+import type { AuditEntry, IssuerRule } from '../../api/control';
 import { planLimits, showLimit } from '../../api/limits';
 import { groupLabel } from '../../api/queues';
 import { plural, sentence } from '../../lib/format';
 import { showName, showNames } from '../../lib/names';
 import { describeRestriction } from './restrictions';
+import { describeRule } from './rule-text';
 
 const isID = (value: unknown) => typeof value === 'string' && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/.test(value);
 const isObject = (value: unknown): value is Record<string, unknown> => value instanceof Object && !Array.isArray(value);
@@ -77,10 +78,48 @@ function loginFacts({ count, method, second_factor, reason, client, clients = cl
   ].filter((fact) => fact !== false);
 }
 
+function changedFields(from: Record<string, unknown>, to: Record<string, unknown>): string[] {
+  return Object.keys({ ...from, ...to }).flatMap((field) => {
+    const [before, after] = [show(field, from[field]), show(field, to[field])];
+    return before === after ? [] : [`${labelOf(field)}: ${before} → ${after}`];
+  });
+}
+
+/** An issuer's settings as its form has them. With inline keys, jwks_url is a placeholder. */
+const issuerSettings = ({
+  issuer,
+  audience,
+  audiences,
+  algorithms,
+  jwks_url,
+  jwks_sha256,
+}: Record<string, unknown>) => ({
+  issuer,
+  audience: audiences ?? audience,
+  algorithms,
+  keys: jwks_sha256 ? 'inline' : (jwks_url ?? 'discovered'),
+});
+
+const ruleFacts = (verb: string, rules: unknown) =>
+  ((rules ?? []) as IssuerRule[]).map((r) => `${verb} rule${r.name ? ` ${r.name}` : ''}: ${describeRule(r)}`);
+
+/** Entries up to 0.11.0 have only the hash of the rules. */
+function issuerFacts({ from, to, rules_removed, rules_added, client }: AuditEntry['meta']): string[] {
+  const facts = [...ruleFacts('Removed', rules_removed), ...ruleFacts('Added', rules_added)];
+  if (isObject(from) && isObject(to)) {
+    if (!facts.length && from.rules_sha256 !== to.rules_sha256)
+      facts.push(rules_added && from.rules === to.rules ? 'Rules reordered' : 'Rules changed');
+    if (from.jwks_sha256 && to.jwks_sha256 && from.jwks_sha256 !== to.jwks_sha256) facts.push('Inline keys changed');
+    facts.push(...changedFields(issuerSettings(from), issuerSettings(to)));
+  } else if (isObject(to)) facts.unshift(`Created for ${show('', to.issuer)}`);
+  return [...facts, ...loginFacts({ client })];
+}
+
 /** The changed values, and the other short facts of an administrative entry. */
 export function factsOf(entry: AuditEntry): string[] {
   if (ofLogin(entry)) return loginFacts(entry.meta);
   if (ofQueues(entry)) return queueFacts(entry.meta);
+  if (entry.action === 'issuer_set' || entry.action === 'issuer_deleted') return issuerFacts(entry.meta);
   const { from, to, client, url_changed, previous_host, ...rest } = entry.meta;
   if (entry.action === 'api_key_restricted') return [`${showRestriction(from)} → ${showRestriction(to)}`];
   const changes: string[] = [];
@@ -91,10 +130,7 @@ export function factsOf(entry: AuditEntry): string[] {
         : `URL changed: ${show('', previous_host)} → ${show('', rest.host)}`,
     );
   if (isObject(from) && isObject(to)) {
-    for (const field of Object.keys({ ...from, ...to })) {
-      const [before, after] = [show(field, from[field]), show(field, to[field])];
-      if (before !== after) changes.push(`${labelOf(field)}: ${before} → ${after}`);
-    }
+    changes.push(...changedFields(from, to));
   } else if (from !== undefined)
     changes.push(
       to === undefined ? `Was ${show('', from).replaceAll('_', ' ')}` : `${show('', from)} → ${show('', to)}`,

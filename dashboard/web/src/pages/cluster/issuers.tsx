@@ -1,48 +1,68 @@
 import { ShieldCheck } from 'lucide-preact';
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import type { Issuer, IssuerRule } from '../../api/control';
-import { path } from '../../api/http';
+import type { Issuer } from '../../api/control';
+import { path, toApiError } from '../../api/http';
 import { fields, saveShown } from '../../api/save';
-import { readName, readNames, showNames } from '../../lib/names';
+import { readName, readNames, showName, showNames } from '../../lib/names';
 import { Confirm, ConfirmButton, FormButton, Opens } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
 import { Checkbox, Choices, Input, TextArea, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions } from '../../ui/table';
-import { Status } from '../../ui/values';
-import { describeRestriction } from './restrictions';
+import { Badge, Status, Time } from '../../ui/values';
+import { describeRule } from './rule-text';
 
 const exampleRules = [{ claim: 'groups', value: 'queue-writers', roles: ['producer'] }];
 
+const algorithms = ['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512', 'ES256', 'ES384', 'ES512', 'EdDSA'];
+
 const rulesHint =
-  'A token whose "claim" has the "value" or the "prefix" gets the "roles" or "scopes". ' +
+  'A token whose "claim" has the "value" or the "prefix" gets the "roles" or "scopes". A value is a string, true or false. ' +
   'Add conditions with "when": [{"claim": "ref", "prefix": "refs/tags/"}]. ' +
   'Restrict a rule with "clusters", or with "only": {"produce": ["orders"], "consume": ["billing.*"], "kv": ["billing"]}. ' +
   'With "only", "partition_claim": "sub" confines each token to the partition that this claim names, and "group" sets its consumer group. ' +
   'A rule with a "name" has its own usage, and can have "limits": {"max_msgs_per_sec": 100}.';
 
-function describeRule({ name, value, prefix = '', only, partition_claim, group }: IssuerRule) {
-  const parts = describeRestriction(only);
-  if (partition_claim) parts.push(`Only the partition in the claim ${[partition_claim].flat().join(' › ')}`);
-  if (group) parts.push(`Group ${group}`);
-  return `${name ?? value ?? `${prefix}…`}: ${parts.join('; ')}`;
-}
-
-function restrictions({ rules }: Issuer) {
-  const lines = rules.filter((rule) => rule.only).map(describeRule);
-  return lines.length ? lines.map((line, i) => <small key={i}>{line}</small>) : <span class="muted">None</span>;
+/** A rule without a name is called as in errors, warnings and refusals. */
+function ruleList({ rules }: Issuer) {
+  if (!rules.length) return <span class="muted">None, so no token has any right</span>;
+  return rules.map((rule, i) => (
+    <small key={i}>
+      <strong>{rule.name ?? `rules[${i}]`}:</strong> {describeRule(rule)}
+    </small>
+  ));
 }
 
 const showAudience = ({ audience }: Issuer) => showNames([audience].flat());
 
-const status = ({ active, warning }: Issuer) => (
-  <>
-    <Status of={active ? 'active' : 'disabled'} />
-    {warning && <Notice tone="warn">{warning}</Notice>}
-  </>
-);
+function keySource({ jwks, key_fetch }: Issuer) {
+  if (jwks) return 'Inline keys';
+  if (!key_fetch?.fetched_at) return 'No keys fetched yet';
+  return (
+    <>
+      Keys fetched <Time at={key_fetch.fetched_at} />
+    </>
+  );
+}
+
+function status(issuer: Issuer) {
+  const { active, warning, key_fetch } = issuer;
+  const failure = active && key_fetch?.error;
+  return (
+    <>
+      {failure ? <Badge tone="bad">Cannot fetch keys</Badge> : <Status of={active ? 'active' : 'disabled'} />}
+      {failure && (
+        <small>
+          <Time at={key_fetch.failed_at} />: {failure}
+        </small>
+      )}
+      {active && <small>{keySource(issuer)}</small>}
+      {warning && <Notice tone="warn">{warning}</Notice>}
+    </>
+  );
+}
 
 /** An operator's page names the tenant. Otherwise it is that of the selected cluster. */
 const identify = (issuer: Issuer, tenant?: string) =>
@@ -67,8 +87,8 @@ export function Issuers({ url, tenant }: { url: string; tenant?: string }) {
         columns={[
           { title: 'Issuer', cell: (i) => <strong>{i.name}</strong>, note: (i) => i.issuer },
           { title: 'Audience', cell: showAudience },
-          { title: 'Restrictions', cell: restrictions },
-          { title: 'Status', cell: status },
+          { title: 'Rules', kind: 'wrap', cell: ruleList },
+          { title: 'Status', kind: 'wrap', cell: status },
           actions((i) => (
             <>
               <EditIssuer url={url} issuer={i} />
@@ -102,6 +122,12 @@ function readAudience(values: Values, issuer?: Issuer) {
 
 const readOnly = { id: undefined, name: undefined, created_at: undefined, warning: undefined };
 
+/** Keeps the form from rewording an error about a rule, so that it calls the rule rules[1] as warnings do. */
+function keepRulePath(failure: unknown): never {
+  const error = toApiError(failure);
+  throw error.field?.startsWith('rules[') ? Object.assign(error, { field: 'rules' }) : error;
+}
+
 function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
   async function save(values: Values) {
     const target = url + path`/${issuer?.name ?? values.text('name')}`;
@@ -121,7 +147,7 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
       nameField: 'name',
       // PUT replaces everything, and a newer gateway may have fields that this form lacks.
       write: (version, current) => api.put<Issuer>(target, { ...current, ...readOnly, ...config }, version),
-    });
+    }).catch(keepRulePath);
     return warning ? 'Issuer saved, with a warning' : 'Issuer saved';
   }
   const title = issuer ? `Edit ${issuer.name}` : 'Add a token issuer';
@@ -130,7 +156,13 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
       {issuer?.warning && <Notice tone="warn">{issuer.warning}</Notice>}
       {!issuer && <Input name="name" label="Name" required />}
       <div class="fields">
-        <Input name="issuer" label="Issuer URL" type="url" required hint="The iss claim." initial={issuer?.issuer} />
+        <Input
+          name="issuer"
+          label="Issuer URL"
+          required
+          hint="The iss claim. If it is not a URL, give a JWKS URL or inline keys."
+          initial={issuer?.issuer}
+        />
         <Input
           name="audience"
           label="Audience"
@@ -150,7 +182,7 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
       <Choices
         name="algorithms"
         legend="Algorithms"
-        options={{ RS256: '', ES256: '', EdDSA: '' }}
+        options={Object.fromEntries(algorithms.map((name) => [name, '']))}
         initial={issuer?.algorithms ?? ['RS256']}
       />
       <TextArea
@@ -166,21 +198,27 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
   );
 }
 
+/** Refusals and messages show a subject after its issuer's name. The server revokes both readings of such a text. */
+function describeSubject(subject: string, issuer: string) {
+  const sub = subject.startsWith(`${issuer}:`) && subject.slice(issuer.length + 1);
+  return sub ? `${showName(sub)} and ${showName(subject)}` : showName(subject);
+}
+
 function RevokeTokens({ url, ...issuer }: { url: string } & ReturnType<typeof identify>) {
   const [subject, setSubject] = useState('');
+  const subjects = describeSubject(subject, issuer.target.Issuer);
+  async function revoke() {
+    await api.post(url, { subject: subject || undefined });
+    return subject ? `Any tokens of ${subjects} revoked` : 'Tokens revoked';
+  }
   return (
-    <Confirm
-      title="Revoke tokens"
-      {...issuer}
-      count={`All tokens of ${subject || 'every subject'}`}
-      onSubmit={(values) => api.post(url, { subject: values.optional('subject') }).then(() => 'Tokens revoked')}
-    >
-      <p>Tokens issued until now stop working. New ones are accepted.</p>
+    <Confirm title="Revoke tokens" {...issuer} count={`All tokens of ${subjects || 'every subject'}`} onSubmit={revoke}>
+      <p>Tokens issued until now stop working. New ones are accepted if they have the claim iat.</p>
       <Input
         name="subject"
         label="Subject"
         placeholder="Everyone"
-        hint="The whole sub claim, exactly."
+        hint="The whole sub claim, or the credential as a refusal shows it."
         onInput={(e) => setSubject(readName(e.currentTarget.value))}
       />
     </Confirm>

@@ -3,6 +3,7 @@ import { admin } from '../../api/control';
 import { allLimits, limitOf, showBurst } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
 import { duration, sentence } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { here, setParams, useParams, withQuery } from '../../lib/router';
 import { DocsLink } from '../../ui/docs';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
@@ -26,6 +27,8 @@ interface Refusal {
   subject?: string;
   reason?: string;
   issuer?: string;
+  rules?: string[];
+  keys_error?: string;
   limit?: { name: string; limit: number; used: number; unit: string; reset_s: number };
   fix: string;
   sampling: string;
@@ -47,7 +50,12 @@ function labelOf(limit: NonNullable<Refusal['limit']>, code: string) {
 
 function causeOf({ limit, reason, code }: Refusal) {
   if (limit) return `${sentence(labelOf(limit, code))} limit`;
-  return reason && code !== 'keys_unavailable' ? `Token: ${reason.replaceAll('_', ' ')}` : sentence(code);
+  return reason ? `Token: ${reason.replaceAll('_', ' ')}` : sentence(code);
+}
+
+function credentialOf({ key, subject, issuer }: Refusal) {
+  if (subject) return showName(subject);
+  return key?.name ?? (issuer ? `A token of ${issuer}` : '–');
 }
 
 const columns: Column<Refusal>[] = [
@@ -73,7 +81,7 @@ const columns: Column<Refusal>[] = [
   },
   { title: 'Time', cell: (r) => <Time at={r.at} /> },
   { title: 'Route', cell: (r) => <code>{r.route}</code> },
-  { title: 'Credential', cell: (r) => r.key?.name ?? r.subject ?? r.issuer ?? '–' },
+  { title: 'Credential', cell: credentialOf },
 ];
 
 const clusterColumn: Column<Refusal> = {
@@ -152,8 +160,10 @@ function Explanation({ refusal: r }: { refusal: Refusal }) {
             Route: <code>{r.route}</code>,
             Cluster: r.cluster,
             Plan: r.plan,
-            Credential: r.key ? `${r.key.name} (${r.key.public_id})` : r.subject,
+            Credential: r.key ? `${r.key.name} (${r.key.public_id})` : credentialOf(r),
             ...(r.reason && { Reason: <code>{r.reason}</code>, Issuer: r.issuer }),
+            ...(r.rules && { 'Matching rules': r.rules.join(', ') }),
+            ...(r.keys_error && { 'Cannot fetch keys': r.keys_error }),
             'Refused by': sentence(r.source),
             ...(r.limit && limitFacts(r.limit, r.code)),
           }}

@@ -23,15 +23,25 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
   const clusters = data?.clusters.filter((c) => !cluster || c.slug === cluster) ?? [];
   const keys = keysOf(clusters);
   const webhooks = clusters.flatMap(({ slug, webhooks = [] }) => webhooks.map((hook) => ({ ...hook, slug })));
+  const issuers = data?.issuers ?? [];
+  const { me } = session.get();
+  const mayDisableIssuers = tenant.operating || !cluster || (me?.tenant_admin ?? me?.is_operator);
   async function remove(values: Values) {
     const revoke_keys = values.optional('revoke_keys');
     const url = cluster ? tenant.clusterUrl(cluster) + path`/members/${person.email}` : personUrl;
-    const choices = { revoke_keys, disable_webhooks: values.optional('disable_webhooks') };
+    const disable_issuers = values.optional('disable_issuers');
+    const choices = { revoke_keys, disable_webhooks: values.optional('disable_webhooks'), disable_issuers };
     const removed = await api.delete<Partial<Person> & { keys?: ApiKey[] }>(withQuery(url, choices), cluster);
     const count = (removed.keys ?? keysOf(removed.clusters ?? [])).length;
-    if (person.user_id === session.get().me?.user_id) navigate(href('', { cluster: undefined }));
+    if (person.user_id === me?.user_id) navigate(href('', { cluster: undefined }));
     else if (cluster && count && !revoke_keys) navigate(href('keys', { cluster, creator: person.email }));
-    return `${person.email} removed${count ? `, ${plural(count, 'key')} ${revoke_keys ? 'revoked' : 'still valid'}` : ''}`;
+    const issuerCount = removed.issuers?.length;
+    const outcome = [
+      `${person.email} removed`,
+      count && `${plural(count, 'key')} ${revoke_keys ? 'revoked' : 'still valid'}`,
+      issuerCount && `${plural(issuerCount, 'issuer')} ${disable_issuers ? 'disabled' : 'still active'}`,
+    ];
+    return outcome.filter(Boolean).join(', ');
   }
   const affects = [plural(clusters.length, 'cluster'), !cluster && clusters.map((c) => c.slug).join(', ')];
   return (
@@ -91,6 +101,27 @@ export function RemovePerson({ cluster, ...props }: PersonProps & { cluster?: st
             label={`Disable ${plural(webhooks.length, 'webhook')} now`}
             hint="Otherwise they keep receiving the cluster's events."
           />
+        </>
+      )}
+      {issuers.length > 0 && (
+        <>
+          <p>They created or changed these token issuers, and may still be able to get their tokens.</p>
+          <Table<(typeof issuers)[number]>
+            label="Issuers of this person"
+            rows={issuers}
+            rowId={(i) => i.name}
+            columns={[{ title: 'Issuer', cell: (i) => i.name }]}
+          />
+          {mayDisableIssuers ? (
+            <Checkbox
+              name="disable_issuers"
+              value="true"
+              label={`Disable ${plural(issuers.length, 'issuer')} now`}
+              hint="All their tokens stop working, on every cluster. Otherwise, check their rules under Settings."
+            />
+          ) : (
+            <p>Ask an admin of all clusters to check their rules, or to disable them.</p>
+          )}
         </>
       )}
     </Confirm>

@@ -15,6 +15,8 @@ export interface Person extends Account {
   sso_linked: boolean;
   last_login_at: string | null;
   clusters: PersonCluster[];
+  /** The enabled token issuers that they created or changed. */
+  issuers?: { name: string; active: boolean }[];
 }
 
 export interface PersonCluster {
