@@ -48,7 +48,9 @@ type prometheusFile struct {
 	Global        map[string]string
 	RuleFiles     []string `yaml:"rule_files"`
 	ScrapeConfigs []struct {
-		JobName       string                       `yaml:"job_name"`
+		JobName       string `yaml:"job_name"`
+		MetricsPath   string `yaml:"metrics_path"`
+		Authorization map[string]string
 		StaticConfigs []struct{ Targets []string } `yaml:"static_configs"`
 	} `yaml:"scrape_configs"`
 }

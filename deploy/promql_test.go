@@ -36,6 +36,7 @@ type signature struct {
 var functions = map[string]signature{
 	"rate": {[]kind{ranged}, instant}, "increase": {[]kind{ranged}, instant}, "histogram_quantile": {[]kind{scalar, instant}, instant},
 	"max_over_time": {[]kind{ranged}, instant},
+	"min_over_time": {[]kind{ranged}, instant},
 	"scalar":        {[]kind{instant}, scalar}, "vector": {[]kind{scalar}, instant},
 }
 

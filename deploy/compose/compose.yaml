@@ -205,11 +205,11 @@ services:
     command: [--config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/prometheus, --storage.tsdb.retention.time=15d]
     networks: [edge, cell]
     ports: ["127.0.0.1:9099:9090"]
+    secrets: [prometheus.key]
     volumes:
       - ../prometheus/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
       - ../prometheus/cluster-alerts.yml:/etc/prometheus/cluster-alerts.yml:ro
-      - ./secrets/prometheus:/etc/prometheus/keys:ro
       - prometheus:/prometheus
 
   postgres-exporter:
@@ -264,3 +264,4 @@ secrets:
   cell.pub: {file: ./secrets/cell.pub}
   acme.storage_keys: {file: ./secrets/acme.storage_keys}
   mesh.secret: {file: ./secrets/mesh.secret}
+  prometheus.key: {file: ./secrets/prometheus.key}

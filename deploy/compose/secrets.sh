@@ -39,7 +39,7 @@ lost_cell_key() {
 }
 
 create() {
-	mkdir -p secrets/prometheus
+	mkdir -p secrets
 	chmod 700 secrets
 	if [ -e secrets/postgres.password ] || [ -e secrets/postgres.dsn ]; then
 		[ -s secrets/cell.key ] || lost_cell_key
@@ -65,6 +65,8 @@ create() {
 	# During a rotation cell.pub has several keys.
 	public=$(public_key "$(cat secrets/cell.key)")
 	grep -qsF "$(echo "$public" | sed -n 2p)" secrets/cell.pub || save cell.pub "$public"
+	# Only a running stack can create this key, so the operator has to write it into the file.
+	[ -e secrets/prometheus.key ] || { echo "put-an-operator-key-here" >secrets/prometheus.key && chmod 644 secrets/prometheus.key; }
 	echo "secrets are in $PWD/secrets"
 }
 

@@ -17,7 +17,7 @@ scrape_configs:
   # Every gateway reports all clusters, so this job has one target. The file holds an operator key with the scope usage.
   - job_name: queengate-clusters
     metrics_path: /api/admin/v1/metrics
-    authorization: {credentials_file: /etc/prometheus/keys/operator.key}
+    authorization: {credentials_file: /run/secrets/prometheus.key}
     static_configs:
       - targets: ["gateway-1:8080"]
 

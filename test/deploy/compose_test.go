@@ -136,7 +136,7 @@ func useKafka(t *testing.T, e *engine) {
 }
 
 func rotateSecrets(t *testing.T, e *engine) {
-	e.run(t, inCompose, "cp -a secrets $WORK/old-secrets")
+	e.run(t, inCompose, "cp -a secrets $WORK/old-secrets && rm $WORK/old-secrets/prometheus.key") // queenctl rotates that one
 	for line := range strings.Lines(commands(t, "key-rotation.md", "With Compose")) {
 		t.Log(line, e.run(t, inCompose, "start_traffic", "{", line, "} 2>$WORK/log || { cat $WORK/log; false; }", `
 			stop_traffic; none_refused
