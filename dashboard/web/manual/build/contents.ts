@@ -1,6 +1,7 @@
 import { Marked, type Token, type Tokens } from 'marked';
 import { existsSync, readFileSync } from 'node:fs';
 import { posix } from 'node:path';
+import { addAsset } from './output';
 import { prefix, type Topic } from './page';
 
 export const docs = '../../docs/';
@@ -30,6 +31,12 @@ export const pageURL = (path: string) => prefix + (path === index ? '' : path.re
 
 /** Resolves a relative link of a page to a path below docs/. */
 export const resolve = (page: string, file: string) => (file ? posix.join(posix.dirname(page), file) : page);
+
+/** Adds a page's image to the site, and returns its address. */
+export function imageURL(page: string, href: string) {
+  const file = docs + resolve(page, href);
+  return existsSync(file) ? addAsset(file, readFileSync(file)) : href;
+}
 
 /** The text of tokens without markup and code blocks. */
 export function plainText(tokens: Token[]): string {

@@ -1,12 +1,11 @@
 import GithubSlugger from 'github-slugger';
 import type { MarkedToken, Token, Tokens } from 'marked';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import type { ComponentChildren } from 'preact';
 import { CodeBlock, groupLanguages, LanguageGroup, redefinesURL, WithAddress } from './code';
-import { docs, markdown, pageURL, plainText, resolve, type Sources } from './contents';
+import { docs, imageURL, markdown, pageURL, plainText, resolve, type Sources } from './contents';
 import { Diagram } from './diagram';
 import { AnchoredHeading } from './layout';
-import { addAsset } from './output';
 import type { Heading, Page, SearchEntry } from './page';
 
 /** On a phone, a table with more characters in a row shows each row's cells below each other. */
@@ -59,11 +58,8 @@ export function markdownPage(path: string, sources: Sources): Page {
         const href = linkTarget(token.href);
         return href ? <a href={href}>{renderAll(token.tokens)}</a> : renderAll(token.tokens);
       }
-      case 'image': {
-        const file = docs + resolve(path, token.href);
-        const src = existsSync(file) ? addAsset(file, readFileSync(file)) : token.href;
-        return <img src={src} alt={token.text} loading="lazy" />;
-      }
+      case 'image':
+        return <img src={imageURL(path, token.href)} alt={token.text} loading="lazy" />;
       case 'strong':
       case 'em':
       case 'del':

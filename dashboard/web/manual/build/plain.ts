@@ -1,6 +1,6 @@
 // The manual for programs, such as coding agents: each page as Markdown, and their list in the format of llmstxt.org.
 import type { Tokens } from 'marked';
-import { markdown, pageURL, resolve, type Sources } from './contents';
+import { imageURL, markdown, pageURL, resolve, type Sources } from './contents';
 import { exampleAddress, prefix, type Topic } from './page';
 
 /** The address of a page's Markdown. */
@@ -11,9 +11,9 @@ export function plainPage(path: string, sources: Sources) {
   let text = sources.get(path) ?? '';
   void markdown.walkTokens(markdown.lexer(text), (token) => {
     if (token.type === 'html') text = text.replace(token.raw, token.block ? '\n' : '');
-    if (token.type !== 'link') return;
+    if (token.type !== 'link' && token.type !== 'image') return;
     const { href, text: label } = token as Tokens.Link;
-    const target = linkTarget(href, path, sources);
+    const target = token.type === 'image' ? imageURL(path, href) : linkTarget(href, path, sources);
     // A label can span indented lines, so that the token's raw text is not in the source.
     if (target) text = text.replace(`](${href})`, () => `](${target})`);
     else text = text.replace(token.raw, () => label);
