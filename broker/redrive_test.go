@@ -571,3 +571,24 @@ func TestReplayReportsStoredMessages(t *testing.T) {
 		t.Errorf("a dry run: %q", a.header.Get(wire.HeaderStored))
 	}
 }
+
+func TestARepeatedRedriveStartsOnce(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.bulk("q", "p", 10)
+	key := uuid.Must(uuid.NewV7()).String()
+	start := func(key, body string) (id, stored string) {
+		a := w.do("POST", "/api/v1/dlq/redrive", body, wire.HeaderIdempotencyKey, key).want(t, 202)
+		return w.ended(decode[redriveState](t, a).ID).ID, a.header.Get(wire.HeaderStored)
+	}
+	const two = `{"queue":"q","limit":2}`
+	first, _ := start(key, two)
+	if again, stored := start(key, two); again != first || stored != "0" {
+		t.Errorf("the repeat has the id %s and stored %q, want %s and nothing to bill", again, stored, first)
+	}
+	start(key, `{"queue":"q","limit":1}`)
+	start(uuid.Must(uuid.NewV7()).String(), two)
+	if left := w.letters("").Total; left != 5 {
+		t.Errorf("%d dead letters are left, want 5: another body or key is another redrive", left)
+	}
+}

@@ -153,8 +153,15 @@ func TestReplayForADeletedGroupKeepsTheDeadLetter(t *testing.T) {
 	if r, status := w.replay(id, ""); status != 409 || *r.DLQRowRemoved {
 		t.Errorf("%d %+v", status, r)
 	}
-	if p := w.ended(w.redrive(`{"queue":"q"}`).ID).Progress; p.Moved != 1 || p.Failed != 1 {
-		t.Errorf("%+v", p)
+	for _, want := range []struct {
+		state string
+		moved int
+	}{{"done", 1}, {"failed", 0}} {
+		r := w.ended(w.redrive(`{"queue":"q"}`).ID)
+		explained := r.ErrorMessage != nil && strings.Contains(*r.ErrorMessage, "no longer reads this queue")
+		if r.State != want.state || r.Progress.Moved != want.moved || r.Progress.Failed != 1 || !explained {
+			t.Errorf("got %+v, want %+v with one skipped dead letter and its reason", r, want)
+		}
 	}
 	w.wantRun("gone", "", "a")
 	w.replayOf("gone", "")

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/tracing"
@@ -52,6 +53,9 @@ func appendRequestHeaders(
 	}
 	if ex.redrive != nil {
 		dst = ex.appendRedriveHeader(dst)
+	}
+	if r.Op == wire.OpRedrive && ex.headers.RepeatKey != uuid.Nil {
+		dst = append(dst, "\r\n"+wire.HeaderIdempotencyKey+": "+ex.headers.RepeatKey.String()...)
 	}
 	if ex.next != nil {
 		dst = ex.next.appendWaitHeader(dst)

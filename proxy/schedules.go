@@ -71,7 +71,7 @@ func (g *Gateway) callSchedules(ex *exchange, body []byte) (any, error) {
 	case wire.OpPauseSchedule, wire.OpResumeSchedule:
 		return s.SetPaused(cluster, name, op == wire.OpPauseSchedule)
 	case wire.OpRunSchedule:
-		return s.RunNow(tickPusher{Gateway: g, caller: ex.principal, manual: true}, ex.cluster, name)
+		return s.RunNow(tickPusher{Gateway: g, caller: ex.principal, manual: true}, ex.cluster, name, ex.headers.RepeatKey)
 	case wire.OpDeleteSchedule:
 		deleted, err := s.Delete(cluster, name)
 		return map[string]bool{"deleted": deleted}, err

@@ -41,6 +41,7 @@ type JobState struct {
 
 // JobReplay is the latest replay of a message's dead letter.
 type JobReplay struct {
+	Group      string    `json:"consumerGroup"` // whose dead letter it was, which may not be the group that has fared worst
 	ReplayedAt time.Time `json:"replayedAt"`
 	Copy       *JobCopy  `json:"copy"` // nil if its partition was deleted, or is outside the queue that the request names
 }

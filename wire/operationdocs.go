@@ -210,7 +210,7 @@ var operationDocs = map[Op]operationDoc{
 	OpGetSchedule:    {"guides/schedules", "not_found", "`lastResult` shows whether the latest tick was pushed, is being retried or was skipped."},
 	OpPauseSchedule:  {"guides/schedules", "not_found", "The schedule pushes nothing until you resume it."},
 	OpResumeSchedule: {"guides/schedules", "not_found", "The schedule continues with its next tick. Ticks that fell into the pause are not made up for."},
-	OpRunSchedule:    {"guides/schedules", "not_found", "Every call pushes a new message, also while the schedule is paused. It does not change the next ticks."},
+	OpRunSchedule:    {"guides/schedules", "not_found", "Pushes a message, even while the schedule is paused. The next ticks stay."},
 	OpDeleteSchedule: {"guides/schedules", "", "Messages that the schedule has already pushed stay in their queue."},
 }
 

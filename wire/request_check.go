@@ -67,12 +67,24 @@ func misplaced(r *Route, name, value []byte) bool {
 	return asks && len(name) <= maxQuotedBytes && slices.Contains(jobRoutes, r.Op) && variantOf(misplacedNames, name) >= 0
 }
 
+// HeaderIdempotencyKey makes it safe to repeat the start of a redrive or the run of a schedule.
+const HeaderIdempotencyKey = "Idempotency-Key"
+
+// ParseIdempotencyKey returns uuid.Nil unless text is a UUID of version 7. A schedule's run needs the time that such a UUID holds.
+func ParseIdempotencyKey(text []byte) uuid.UUID {
+	if key := ParsePopID(text); key.Version() == 7 {
+		return key
+	}
+	return uuid.Nil
+}
+
 // checkHeader looks only at headers that ask for some behaviour, because proxies and libraries add many others.
 func (p *Parser) checkHeader(r *Route, name, value, body []byte) error {
 	const optionFix = "options belong in the query or the body"
 	is := func(header string) bool { return len(name) == len(header) && bytes.EqualFold(name, []byte(header)) }
 	switch {
-	case is("Idempotency-Key"), is("X-Idempotency-Key"):
+	case is(HeaderIdempotencyKey) && (r.Op == OpRedrive || r.Op == OpRunSchedule) && ParseIdempotencyKey(bytes.TrimSpace(value)) != uuid.Nil:
+	case is(HeaderIdempotencyKey), is("X-Idempotency-Key"):
 		fix := "to make a push safe to repeat, give each item a transactionId"
 		if r.Op == OpEphemeralPush {
 			fix = "an ephemeral queue stores every repeat of a push"

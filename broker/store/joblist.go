@@ -147,7 +147,7 @@ func (s *Store) EachJobRange(ctx context.Context, tenant uuid.UUID, known Incarn
 		r.LeasedUntil, j.RetryAt, j.FailedAt = orZero(leased), inMillis(j.RetryAt), inMillis(j.FailedAt)
 		if replayed != nil {
 			c := &wire.JobCopy{PartitionID: *copyPartition, Offset: copyOffset, TransactionID: LetterPrefix + j.DeadLetterID.String()}
-			j.Replay, j.DeadLetterID = &wire.JobReplay{ReplayedAt: *inMillis(replayed), Copy: c}, nil
+			j.Replay, j.DeadLetterID = &wire.JobReplay{Group: r.Group, ReplayedAt: *inMillis(replayed), Copy: c}, nil
 		}
 		each(window, &r)
 		return nil

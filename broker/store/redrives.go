@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -39,6 +40,7 @@ type Redrive struct {
 	BillingKey  *uuid.UUID   // see UnbilledRedrives; nil: not billed for its progress. Write only
 	Allowance   int          // becomes the Limit if more letters match; 0: any number. Write only
 
+	Repeated  bool // StartRedrive found it under its ID, and started nothing
 	State     RedriveState
 	Matched   int64 // letters when it began
 	Moved     int64
@@ -124,7 +126,8 @@ ORDER BY d.failed_at, d.id LIMIT $11`)
 WHERE ` + redriveHeld)
 	renewRedrive   = statement(`UPDATE queen.redrives r SET lease_until = clock_timestamp() + $3::bigint * interval '1 ms' WHERE ` + redriveHeld)
 	releaseRedrive = statement(`UPDATE queen.redrives r SET holder = NULL, lease_until = NULL WHERE ` + redriveHeld)
-	finishRedrive  = statement(`UPDATE queen.redrives r SET state = $3, error = $4, finished_at = clock_timestamp(),
+	finishRedrive  = statement(`UPDATE queen.redrives r SET error = $4, finished_at = clock_timestamp(),
+    state = CASE WHEN r.failed > 0 AND r.moved + r.duplicate = 0 THEN 'failed' ELSE $3 END,
     holder = NULL, lease_until = NULL WHERE ` + redriveHeld)
 )
 
@@ -169,7 +172,7 @@ func (s *Store) CountLetters(ctx context.Context, tenant uuid.UUID, f LetterFilt
 
 // StartRedrive records a redrive and returns it with its id and what it will find. Letters that fail from now on are
 // none of its business, so that one which fails again does not come round for ever. Ended redrives are forgotten
-// after a week or 1,000 later ones, once billed.
+// after a week or 1,000 later ones, once billed. If r has an ID that the tenant has used, it returns that redrive instead.
 // Error: wire.RateLimited when the tenant has 4 running, with the time until one of them ends at its rate.
 func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) {
 	f := r.Filter
@@ -194,9 +197,17 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 		return nil, err
 	}
 	ctx = context.WithoutCancel(ctx) // it commits
+	id := cmp.Or(r.ID, uuid.Must(uuid.NewV7()))
 	var started *Redrive
 	err = s.inTx(ctx, "start redrive", func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, lockTenant, r.Tenant); err != nil {
+			return err
+		}
+		earlier, err := s.scanRedrive(tx.QueryRow(ctx, redriveByID, r.Tenant, id))
+		if err == nil {
+			started, earlier.Repeated = earlier, true
+		}
+		if !errors.Is(err, pgx.ErrNoRows) {
 			return err
 		}
 		var running int
@@ -210,8 +221,7 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 		if _, err := tx.Exec(ctx, forgetRedrives, r.Tenant, redriveMemory.Milliseconds(), keptRedrives-1); err != nil {
 			return err
 		}
-		var err error
-		started, err = s.scanRedrive(tx.QueryRow(ctx, insertRedrive, uuid.Must(uuid.NewV7()), r.Tenant, f.Queue, optional(f.Group),
+		started, err = s.scanRedrive(tx.QueryRow(ctx, insertRedrive, id, r.Tenant, f.Queue, optional(f.Group),
 			optional(f.Partition), errorFilter, optional(f.From), f.Before, f.TransactionIDs,
 			optional(r.Destination.Queue), optional(r.Destination.Partition), r.Rate, r.Producer, matched, optional(limit), r.BillingKey))
 		return err
@@ -368,7 +378,8 @@ func (s *Store) ReleaseRedrive(ctx context.Context, r *Redrive) error {
 	return err
 }
 
-// FinishRedrive ends a claimed redrive; reason says why it failed. One that is not held any more stays as it is.
+// FinishRedrive ends a claimed redrive; reason says why it failed or skipped dead letters. One that skipped all of them has
+// failed. One that is not held any more stays as it is.
 func (s *Store) FinishRedrive(ctx context.Context, r *Redrive, state RedriveState, reason string) error {
 	_, err := s.held(ctx, "finish redrive", finishRedrive, r.ID, r.fence, string(state), optional(reason))
 	return err

@@ -60,14 +60,20 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 		}
 	}
 	r.BillingKey, r.Allowance = billingOf(x)
+	if key := wire.ParseIdempotencyKey(x.Ctx.Request.Header.Peek(wire.HeaderIdempotencyKey)); key != uuid.Nil {
+		r.ID = uuid.NewSHA1(x.Caller.Tenant, append(key[:], x.Body...)) // ids are unique across tenants
+	}
 	started, err := api.DB.StartRedrive(ctx, r)
 	if err != nil {
 		return err
 	}
 	api.Redrives.Wake()
-	if r.BillingKey != nil {
+	switch {
+	case started.Repeated:
+		x.Ctx.Response.Header.Set(wire.HeaderStored, "0") // it is billed once
+	case r.BillingKey != nil:
 		x.Ctx.Response.Header.Set(wire.HeaderRedrive, started.ID.String())
-	} else {
+	default:
 		x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.FormatInt(started.Matched, 10))
 	}
 	return replyRedrive(x, fasthttp.StatusAccepted, started)

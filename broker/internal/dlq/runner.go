@@ -111,6 +111,9 @@ var errLost = errors.New("redrive claim lost")
 // redrive runs a claimed redrive until it ends, is lost, or ctx ends.
 func (api *API) redrive(ctx context.Context, r *store.Redrive) {
 	run := &redriveRun{api: api, r: r, next: time.Now(), renewed: time.Now()}
+	if r.Failed > 0 { // under an earlier claim
+		run.skipCause = "could not be replayed; replay one of them to see why"
+	}
 	reason, err := run.runWithRetries(ctx)
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), httpapi.DBTimeout)
 	defer cancel()
@@ -120,7 +123,10 @@ func (api *API) redrive(ctx context.Context, r *store.Redrive) {
 	case ctx.Err() != nil:
 		err = api.DB.ReleaseRedrive(end, r)
 	case err == nil && reason == "":
-		err = api.DB.FinishRedrive(end, r, store.RedriveDone, "")
+		if run.skipCause != "" {
+			reason = "the skipped dead letters " + run.skipCause
+		}
+		err = api.DB.FinishRedrive(end, r, store.RedriveDone, reason)
 	case err == nil:
 		err = api.DB.FinishRedrive(end, r, store.RedriveFailed, reason)
 	case wire.AsError(err).Code == wire.Internal && wire.AsError(err).Outcome != wire.OutcomeNone:
@@ -144,7 +150,13 @@ type redriveRun struct {
 	renewed time.Time // last lease renewal
 	done    int       // steps that were committed
 
-	skipped int // letters of the page that cannot be decrypted, or whose group is gone; they stay
+	skipped   int    // letters of the page that cannot be replayed; they stay
+	skipCause string // of the last one, as the end of a sentence
+}
+
+func (run *redriveRun) skip(cause string) {
+	run.skipped++
+	run.skipCause = cause
 }
 
 // runWithRetries calls moveAll and retries after rollbacks. After redriveTries in a row it returns the reason for
@@ -192,14 +204,13 @@ func (run *redriveRun) moveAll(ctx context.Context) (reason string, err error) {
 		if err != nil || len(page) == 0 {
 			return "", err
 		}
-		failed := 0
 		run.skipped = 0
-		for _, part := range run.byDestination(page, &failed) {
+		for _, part := range run.byDestination(page) {
 			if reason, err := run.moveBatch(ctx, part); reason != "" || err != nil {
 				return reason, err
 			}
 		}
-		held, err := run.api.DB.SettleRedrive(ctx, run.r, page[len(page)-1].LetterKey, failed+run.skipped)
+		held, err := run.api.DB.SettleRedrive(ctx, run.r, page[len(page)-1].LetterKey, run.skipped)
 		if err != nil {
 			return "", err
 		}
@@ -233,12 +244,12 @@ type partitionBatch struct {
 	items []store.RedriveItem
 }
 
-// byDestination groups a page by destination, and counts dead letters without a payload as failed.
-func (run *redriveRun) byDestination(page []store.RedriveItem, failed *int) (batches []*partitionBatch) {
+// byDestination groups a page by destination, and skips dead letters without a payload.
+func (run *redriveRun) byDestination(page []store.RedriveItem) (batches []*partitionBatch) {
 	byName := map[store.Pair]*partitionBatch{}
 	for _, it := range page {
 		if it.Bytes < 0 {
-			*failed++
+			run.skip("have no payload, because retention had removed it")
 			continue
 		}
 		to := run.r.Destination
@@ -348,7 +359,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	case errors.Is(err, seal.ErrNoKey):
 		return "", err // a broker with a key will resume
 	case len(items) == 1:
-		run.skipped++
+		run.skip("cannot be decrypted")
 		run.api.Log.Error("cannot decrypt dead letter; redrive skips it", "redrive", run.r.ID, "letter", letters[0].ID, "err", err)
 		return "", nil
 	default:
@@ -364,7 +375,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	case v.Outcome == store.MoveMissing:
 		return run.missing(), nil
 	case v.Outcome == store.MoveNoReader && len(items) == 1:
-		run.skipped++
+		run.skip("belong to a consumer group that no longer reads this queue; start that group again, or name another destination")
 		return "", run.renew(ctx)
 	case v.Outcome == store.MovePlain:
 		to.Encrypted = true // enabled after the lookup

@@ -241,13 +241,18 @@ func (s *Service) Get(cluster uuid.UUID, name string, withPayload bool) (found w
 }
 
 // RunNow pushes a schedule's message once, even while it is paused. Its ticks and its last result stay as they are.
-func (s *Service) RunNow(g Gateway, c *plans.Cluster, name string) (wire.ScheduleRun, error) {
+// Runs with the same key, a UUID of version 7, have the same transaction id. The key may be uuid.Nil.
+func (s *Service) RunNow(g Gateway, c *plans.Cluster, name string, key uuid.UUID) (wire.ScheduleRun, error) {
 	found, err := s.Get(c.ID, name, true)
 	if err != nil {
 		return wire.ScheduleRun{}, err
 	}
 	// The id has the form of a tick's, which handlers may parse. Only its fraction of a second sets it apart.
 	now := time.Now().UTC()
+	if key != uuid.Nil {
+		micros := time.Duration(binary.BigEndian.Uint16(key[14:])%1000) * time.Microsecond // the key's time has only milliseconds
+		now = time.Unix(key.Time().UnixTime()).Add(micros).UTC()
+	}
 	id := "schedule:" + name + ":" + now.Format("2006-01-02T15:04:05.000000Z")
 	if e := g.Push(c, Tick{Queue: found.Queue, Partition: found.Partition, TransactionID: id, Payload: found.Payload, Time: now}); e != nil {
 		return wire.ScheduleRun{}, e

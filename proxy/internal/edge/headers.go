@@ -18,6 +18,7 @@ type Headers struct {
 	Traceparent   []byte
 	Origin        string
 	PopID         uuid.UUID // zero if X-Pop-Id is absent or invalid
+	RepeatKey     uuid.UUID // zero if Idempotency-Key is absent or not of the queue API's form
 	Gzip          bool      // Content-Encoding
 	BadEncoding   bool      // any other Content-Encoding, or gzip twice
 	HasActCluster bool
@@ -93,6 +94,10 @@ func ParseHeaders(raw []byte, http11 bool, maxHeaders int) (Headers, *wire.Error
 		case len(wire.HeaderPopID):
 			if EqualLower(name, "x-pop-id") {
 				h.PopID = wire.ParsePopID(value)
+			}
+		case len(wire.HeaderIdempotencyKey):
+			if EqualLower(name, "idempotency-key") {
+				h.RepeatKey = wire.ParseIdempotencyKey(value)
 			}
 		case len("Traceparent"):
 			if EqualLower(name, "traceparent") {
