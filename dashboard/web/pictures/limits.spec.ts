@@ -50,6 +50,7 @@ test('a throttled cluster', async ({ operator: ui, server }) => {
     await ui.open('admin/clusters/detail', { id: 'acme' });
     await expect(ui.limit('Message rate')).toContainText('Suggested');
     await expect(ui.limit('Message rate').locator('.demand .uplot')).toBeVisible();
+    await ui.click('Use suggestion');
     await ui.page.screenshot({ path: join(repository, 'docs/images/limits.png') });
 
     await ui.click('Preview change');

@@ -1,6 +1,7 @@
 // Every form saves through api/save.ts. Each row here is one kind of form, with the same events happening around it.
 import type { Dashboard } from './support/dashboard';
 import { expect, password, test, type Tenant } from './support/fixtures';
+import { interceptSave } from './support/saves';
 import type { Client, Server } from './support/server';
 
 type Fields = Parameters<Dashboard['fill']>[0];
@@ -26,6 +27,8 @@ interface Form {
   read: string;
   /** What the resource contains after the form was saved. */
   saved: Record<string, unknown>;
+  /** A request that sets optional values, the labels of their fields, and the JSON that must be gone once those are emptied. */
+  optional?: [set: Request, labels: string[], gone: RegExp];
 }
 
 const issuer = { issuer: 'https://id.test', audience: 'q', rules: [{ claim: 'c', value: 'v', roles: ['viewer'] }] };
@@ -54,6 +57,11 @@ const forms: Form[] = [
     remove: ['DELETE', '/tenants/SLUG/issuers/corp'],
     read: '/tenants/SLUG/issuers/corp',
     saved: { audience: 'mine' },
+    optional: [
+      ['PUT', '/tenants/SLUG/issuers/corp', { ...issuer, jwks_url: 'https://id.test/old' }],
+      ['JWKS URL'],
+      /id.test\/old/,
+    ],
   },
   {
     name: 'schedule',
@@ -66,6 +74,11 @@ const forms: Form[] = [
     remove: ['DELETE', '/schedules/nightly'],
     read: '/schedules/nightly',
     saved: { cron: '0 4 * * *', paused: true },
+    optional: [
+      ['PUT', '/schedules/nightly', { ...schedule, partition: 'old', timezone: 'Europe/Rome' }],
+      ['Partition', 'Time zone'],
+      /"old"|Rome/,
+    ],
   },
   {
     name: 'queue options',
@@ -92,6 +105,11 @@ const forms: Form[] = [
     remove: ['DELETE', '/ephemeral/queue/live'],
     read: '/ephemeral/queues',
     saved: { queues: [{ options: { maxLength: 7, windowBuffer: { ms: 5 } } }] },
+    optional: [
+      ['POST', '/ephemeral/configure', { queue: 'live', options: { ttlSeconds: 77, leaseSeconds: 77, maxBytes: 77 } }],
+      ['Time to live', 'Lease time', 'Maximum size'],
+      /:77,|"ttlSeconds":[^0]|"leaseSeconds":(?!30)/,
+    ],
   },
   {
     name: 'KV key',
@@ -119,6 +137,11 @@ const forms: Form[] = [
     remove: ['DELETE', '/clusters/SLUG/webhooks/ID'],
     read: '/clusters/SLUG/webhooks/ID',
     saved: { url: 'https://hooks.test/mine', active: false },
+    optional: [
+      ['PATCH', '/clusters/SLUG/webhooks/ID', { thresholds: { lag_messages: 77 } }],
+      ['Backlog'],
+      /lag_messages/,
+    ],
   },
   {
     name: 'key restriction',
@@ -130,6 +153,22 @@ const forms: Form[] = [
     unrelated: ['PATCH', '/clusters/SLUG/keys/ID', { limits: { max_req_per_sec: 5 } }],
     read: '/clusters/SLUG/keys/ID',
     saved: { only: { produce: ['mine'] }, limits: { max_req_per_sec: 5 } },
+    optional: [
+      ['PATCH', '/clusters/SLUG/keys/ID', { only: { produce: ['a'], kv: ['old'] } }],
+      ['KV namespaces'],
+      /"old"/,
+    ],
+  },
+  {
+    name: 'key limits',
+    api: 'admin',
+    create: ['POST', '/clusters/SLUG/keys', { name: 'shop', scopes: ['produce'] }],
+    open: inRow('keys', 'shop', 'Limits'),
+    fields: { 'Request rate': '7' },
+    change: ['PATCH', '/clusters/SLUG/keys/ID', { limits: { max_req_per_sec: 5 } }],
+    read: '/clusters/SLUG/keys/ID',
+    saved: { limits: { max_req_per_sec: 7 } },
+    optional: [['PATCH', '/clusters/SLUG/keys/ID', { limits: { max_msgs_per_sec: 77 } }], ['Message rate'], /:77/],
   },
   {
     name: 'roles',
@@ -153,6 +192,7 @@ const forms: Form[] = [
     change: ['PATCH', '/clusters/SLUG', { cors_origins: ['https://other.test'] }],
     read: '/clusters/SLUG',
     saved: { cors_origins: ['https://mine.test'] },
+    optional: [['PATCH', '/clusters/SLUG', { cors_origins: ['https://old.test'] }], ['Allowed origins'], /https:/],
   },
   {
     name: 'tenant',
@@ -164,6 +204,27 @@ const forms: Form[] = [
     unrelated: ['PUT', '/tenants/SLUG/status', { status: 'grace' }],
     read: '/tenants/SLUG',
     saved: { name: 'Mine', status: 'grace' },
+    optional: [
+      ['PATCH', '/tenants/SLUG', { external_id: 'old-SLUG', max_clusters: 77 }],
+      ['External ID', 'Cluster limit'],
+      /old-|:77/,
+    ],
+  },
+  {
+    name: 'cell',
+    api: 'admin',
+    operator: true,
+    create: ['POST', '/cells', { slug: 'SLUG', base_url: 'BROKER', class: 'dedicated', status: 'dead' }],
+    open: onPage('admin/cells/detail', 'Edit'),
+    fields: { Status: ['draining'] },
+    change: ['PATCH', '/cells/SLUG', { region: 'eu' }],
+    read: '/cells/SLUG',
+    saved: { status: 'draining' },
+    optional: [
+      ['PATCH', '/cells/SLUG', { region: 'old', capacity_msgs_per_sec: 77, capacity_bytes: 77 }],
+      ['Region', 'Capacity (messages/s)', 'Disk size'],
+      /"old"|:77/,
+    ],
   },
   {
     name: 'status',
@@ -176,34 +237,21 @@ const forms: Form[] = [
     unrelated: ['PATCH', '/clusters/SLUG', { spread: 5 }],
     read: '/clusters/SLUG',
     saved: { status: 'push_blocked', spread: 5 },
+    optional: [['PUT', '/clusters/SLUG/status', { status: 'paused', reason: 'old' }], ['Reason'], /"old"/],
   },
 ];
 
-const isSave = (method: string, url: string, body: string | null) =>
-  method !== 'GET' && url.includes('/api/') && !/"op":"get"|kv\/list/.test(`${url} ${body ?? ''}`);
-
-/** Lets the browser's next save reach the server after `before` has run, and drops its response if asked. */
-async function interceptSave(ui: Dashboard, { before, lose }: { before?: () => Promise<unknown>; lose?: boolean }) {
-  let done = false;
-  await ui.page.route('**/api/**', async (route, request) => {
-    if (done || !isSave(request.method(), request.url(), request.postData())) return route.fallback();
-    done = true;
-    await before?.();
-    if (!lose) return route.fallback();
-    await route.fetch({ headers: await request.allHeaders() });
-    await route.abort();
-  });
-}
-
 /** Creates the form's resource, and fills the form in. */
-async function prepare(form: Form, ui: Dashboard, tenant: Tenant, server: Server) {
+async function prepare(form: Form, ui: Dashboard, tenant: Tenant, server: Server, setUp?: Request) {
   const names = { slug: tenant.slug, id: '' };
   const client: Client = form.api === 'admin' ? server.admin : tenant.api;
-  const named = (text: string) => text.replaceAll('SLUG', names.slug).replace('ID', names.id);
+  const named = (text: string) =>
+    text.replaceAll('SLUG', names.slug).replace('ID', names.id).replace('BROKER', server.broker_url);
   const send = <T>([method, path, body]: Request) =>
     client<T>(method, named(path), body && named(JSON.stringify(body)));
   if (form.create) names.id = (await send<{ id?: string }>(form.create)).id ?? '';
   if (form.name === 'roles') await send(['POST', '/clusters/SLUG/members', { email: 'bob@SLUG.test', role: 'viewer' }]);
+  if (setUp) await send(setUp);
   await form.open(ui, names);
   await ui.fill(form.fields);
   if (form.review) await ui.click(form.review);
@@ -249,6 +297,22 @@ for (const form of forms) {
       test(`the ${form.name} form ${title}`, async ({ ui, tenant, server }) =>
         run(form, ui, await prepare(form, ui, tenant, server)));
   }
+}
+
+for (const form of forms) {
+  if (!form.optional) continue;
+  const [set, labels, gone] = form.optional;
+  async function empty(ui: Dashboard, tenant: Tenant, server: Server) {
+    const { read, submit } = await prepare(form, ui, tenant, server, set);
+    expect(JSON.stringify(await read())).toMatch(gone);
+    await ui.save(submit, Object.fromEntries(labels.map((label) => [label, ''])));
+    const stored = await read();
+    expect(stored).toBeInstanceOf(Object);
+    expect(JSON.stringify(stored)).not.toMatch(gone);
+  }
+  const title = `an emptied field of the ${form.name} form loses its value`;
+  if (form.operator) test(title, ({ operator, tenant, server }) => empty(operator, tenant, server));
+  else test(title, ({ ui, tenant, server }) => empty(ui, tenant, server));
 }
 
 test('a form that creates never replaces, and can be repeated after a lost response', async ({

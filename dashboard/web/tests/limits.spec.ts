@@ -20,20 +20,38 @@ async function pushEach(tenant: Tenant, count: number, payload = 'x') {
 
 const notices = (ui: Dashboard) => ui.main.locator('.notice');
 
-test('a late suggestion leaves the field alone in which the operator is about to type', async ({
-  operator: ui,
-  tenant,
-  server,
-}) => {
+test('a late suggestion fills no field', async ({ operator: ui, tenant, server }) => {
   await assignPlan(server, tenant, tenMessages);
   await pushEach(tenant, 40);
   const history = new Promise<Route>((resolve) => void ui.page.route('**/limits/msgs/history*', resolve, { times: 1 }));
   await ui.open('admin/clusters/detail', { id: tenant.slug });
-  await ui.field('Message rate').focus();
+  await ui.fill({ 'Message rate': '5' });
+  await ui.field('Message burst').focus();
   await (await history).continue();
-  await expect(ui.field('Message burst')).not.toBeEmpty();
-  await ui.page.keyboard.type('1000');
-  await expect(ui.field('Message rate')).toHaveValue('1000');
+  await expect(ui.main.getByRole('button', { name: 'Use suggestion' })).toBeVisible();
+  await ui.click('Preview change');
+  await ui.save('Save overrides');
+  const { overrides } = await server.admin<{ overrides: object }>('GET', `/clusters/${tenant.slug}`);
+  expect(overrides).toEqual({ max_msgs_per_sec: 5 });
+});
+
+test('a typed limit stays while another operator saves it', async ({ operator: ui, tenant, server }) => {
+  const overrides = `/clusters/${tenant.slug}/overrides`;
+  await assignPlan(server, tenant, tenMessages);
+  await ui.open('admin/clusters/detail', { id: tenant.slug, limit: 'msgs' });
+  await ui.fill({ 'Message rate': '5' });
+  await ui.field('Message burst').focus();
+  await server.admin('PATCH', overrides, { max_msgs_per_sec: 8, msgs_burst: 80 });
+  await expect(ui.field('Message burst')).toHaveValue('80');
+  await expect(ui.field('Message rate')).toHaveValue('5');
+  await ui.page.keyboard.type('50');
+  await expect(ui.field('Message burst')).toHaveValue('50');
+
+  await ui.click('Preview change');
+  await expect(ui.dialog.getByLabel('Changes').locator('tbody tr')).toHaveText([/rate.*8\/s.*5\/s/, /burst.*80.*50/]);
+  await ui.save('Save overrides');
+  await server.admin('PATCH', overrides, { max_msgs_per_sec: 9 });
+  await expect(ui.field('Message rate')).toHaveValue('9');
 });
 
 test('the byte rate is shown and typed with units', async ({ operator: ui, tenant, server }) => {
@@ -44,6 +62,7 @@ test('the byte rate is shown and typed with units', async ({ operator: ui, tenan
   await expect(notices(ui)).toHaveText([/^Byte rate limit: .* smaller payloads/]);
   await expect(limit).toContainText('Burst 4 KiB');
   await expect(limit.locator('.chart')).toHaveAccessibleName(/The peak was \d+ KiB\/s.* above the limit of 1 B\/s/);
+  await ui.click('Use suggestion');
   await expect(ui.field('Byte burst')).not.toHaveValue('');
   await ui.field('Byte rate').fill('2 MiB/s');
   await ui.field('Byte burst').fill('8MiB');
@@ -72,6 +91,7 @@ test('an operator raises a limit beside its chart, and other overrides stay', as
   await expect(limit.locator('.chart')).toHaveAccessibleName(/The peak was \d+\/s.* above the limit of 0.001\/s/);
   await expect(limit).toContainText(`Suggested: ${suggested.rate}/s, burst ${suggested.burst}`);
   await expect(limit).toContainText('Retries count as demand');
+  await ui.click('Use suggestion');
   await expect(ui.field('Message burst')).toHaveValue(String(suggested.burst));
   await ui.expectUsableEverywhere();
 

@@ -278,3 +278,22 @@ test("a threshold selects its webhook's alert @long", async ({ ui, tenant, serve
     ],
   });
 });
+
+test("an operator sees all teams' backlogs, the largest first", async ({ operator: ui, tenant }) => {
+  await tenant.push('small', 2);
+  await tenant.push('large', 5);
+  await tenant.consume('large', 'billing', 1, 'card declined');
+  await ui.open('admin/findings');
+  await ui.follow('Backlogs', ui.tabs);
+  await ui.submit('Filter', { Tenant: 'nobody' });
+  await ui.expectError('Tenant not found');
+  await ui.submit('Filter', { Tenant: tenant.slug });
+  const cells = (queue: string) => ui.row(queue).getByRole('cell');
+  const large = [/./, 'large', '4', /for billing/, '0', '1', /./];
+  await expect(cells('large')).toHaveText(large, { timeout: 120_000 });
+  await expect(ui.row(tenant.slug)).toHaveText([/large/, /small/]);
+  await ui.expectUsableEverywhere();
+  await ui.follow('large');
+  await ui.expectTitle('large');
+  await expect(ui.row('card declined')).toBeVisible();
+});

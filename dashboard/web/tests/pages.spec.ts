@@ -63,6 +63,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     Plans: [markup, ['no-limits', 'Policies']],
     'Usage report': [slug],
     Findings: ['What needs attention in all clusters'],
+    Backlogs: ['the largest backlog first'],
     'Refusal lookup': ['Recent refusals'],
     Users: [markup, [email, markup]],
     'Operator keys': [markup],

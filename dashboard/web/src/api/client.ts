@@ -1,7 +1,7 @@
 // Adds the session's credentials and the selected cluster to requests.
 import { route } from '../lib/router';
 import type { Me } from './accounts';
-import { ApiError, isUnconfirmed, send, toApiError, type Options, type Version } from './http';
+import { ApiError, isUnconfirmed, send, serverNow, toApiError, type Options, type Version } from './http';
 import { explainLimitError } from './limits';
 import { session, standalone } from './session';
 
@@ -44,22 +44,32 @@ const lostWrites = new Map<string, { request: string; key: string }>();
 /** Called when the user leaves a form: the same request from another form is a new one. */
 export const forgetLostWrites = () => lostWrites.clear();
 
-/** Sends a write to the console or admin API. The repeat of a lost one has its Idempotency-Key, so it runs only once. */
-async function sendOnce<T>(method: string, url: string, options: Options): Promise<T> {
-  const request = JSON.stringify([method, options.body]);
+/** A UUID of version 7, which the queue API needs as an Idempotency-Key. */
+function newKey() {
+  const time = Math.floor(serverNow()).toString(16).padStart(12, '0');
+  const random = Array.from(crypto.getRandomValues(new Uint8Array(18)), (byte) => (byte % 16).toString(16)).join('');
+  return (time + random).replace(/(.{8})(.{4})(.{3})(.{3})/, '$1-$2-7$3-8$4-');
+}
+
+/** Gives a write a key by which the server recognizes a repeat. After a lost response, the same content gets the same key. */
+export async function withKey<T>(url: string, content: unknown, write: (key: string) => Promise<T>): Promise<T> {
+  const request = JSON.stringify(content);
   const lost = lostWrites.get(url);
-  const key = lost?.request === request ? lost.key : crypto.getRandomValues(new Uint32Array(4)).join('-');
+  const key = lost?.request === request ? lost.key : newKey();
   lostWrites.delete(url);
   try {
-    return await sendWithCookie<T>(method, url, {
-      ...options,
-      headers: { ...options.headers, 'Idempotency-Key': key },
-    });
+    return await write(key);
   } catch (error) {
     if (key === lost?.key || isUnconfirmed(toApiError(error))) lostWrites.set(url, { request, key });
     throw error;
   }
 }
+
+/** Sends a write to the console or admin API. */
+const sendOnce = <T>(method: string, url: string, options: Options) =>
+  withKey(url, [method, options.body], (key) =>
+    sendWithCookie<T>(method, url, { ...options, headers: { ...options.headers, 'Idempotency-Key': key } }),
+  );
 
 function transportFor(method: string, url: string) {
   if (/^\/(api|streams)\/v1\//.test(url)) return sendWithToken;
@@ -73,6 +83,7 @@ async function call<T>(
 ): Promise<T> {
   if (standalone) return send(method, url, options);
   const headers = {
+    ...options.headers,
     ...(cluster && { 'X-Queen-Act-Cluster': encodeURIComponent(cluster) }),
     ...(typeof version === 'string' && { 'If-Match': version }),
     ...(version === 0 && { 'If-None-Match': '*' }),
@@ -94,6 +105,9 @@ async function call<T>(
 export const api = {
   get: <T>(url: string, signal?: AbortSignal, cluster?: string) => call<T>('GET', url, { signal, cluster }),
   post: <T>(url: string, body?: Options['body'], cluster?: string) => call<T>('POST', url, { body, cluster }),
+  /** For the queue routes that take an Idempotency-Key. Every write to the console or admin API gets one anyway. */
+  postOnce: <T>(url: string, body?: object) =>
+    withKey(url, [body], (key) => call<T>('POST', url, { body, headers: { 'Idempotency-Key': key } })),
   put: <T>(url: string, body: object | string, version?: Version) => call<T>('PUT', url, { body, version }),
   patch: <T>(url: string, body: object, version?: Version, cluster?: string) =>
     call<T>('PATCH', url, { body, version, cluster }),

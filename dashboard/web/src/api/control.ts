@@ -96,6 +96,7 @@ export interface EffectiveLimits {
   plan_limits: Limits;
   overrides: Limits;
   features: Partial<Record<string, boolean>>;
+  unbounded_retention: string;
   levels: Level[];
   block_reasons: string[];
   partial: boolean;

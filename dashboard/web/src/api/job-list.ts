@@ -74,6 +74,9 @@ export function fetchJobs(url: string, signal: AbortSignal) {
   return listJobs({ ...args, limit: Number(args.limit) }, signal);
 }
 
+/** What the server sends in place of an error text to a user who may not read payloads. */
+export const errorWithheld = '(error text withheld: needs permission to read payloads)';
+
 /** How many jobs of each state a search compares by their error. The server searches only ids and payloads. */
 export const errorsSearched = 500;
 
@@ -81,5 +84,6 @@ export const errorsSearched = 500;
 export async function searchErrors(url: string, signal: AbortSignal): Promise<JobRows> {
   const { q = '', ...filter } = paramsOf(url);
   const page = await listJobs({ ...filter, limit: errorsSearched }, signal);
-  return { ...page, jobs: page.jobs.filter((j) => j.lastError?.toLowerCase().includes(q.toLowerCase())) };
+  const readable = page.jobs.filter((j) => j.lastError !== errorWithheld);
+  return { ...page, jobs: readable.filter((j) => j.lastError?.toLowerCase().includes(q.toLowerCase())) };
 }

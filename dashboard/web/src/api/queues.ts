@@ -121,6 +121,8 @@ export interface Job extends Payload {
   deliverAt?: string;
   timerKey?: string;
   replay?: {
+    /** Whose dead letter it was. That may be another group than the job's. */
+    consumerGroup?: string;
     replayedAt: string;
     /** The latest copy. Null if it is gone, or outside the queue that was searched. */
     copy: { queue: string; partitionId: string; offset: number; state: string } | null;
@@ -147,6 +149,8 @@ export interface Message extends Job {
 export interface GroupJob extends Delivery {
   name: string;
   state: string;
+  /** The message is a replay for another group. */
+  skipped?: boolean;
   /** Its id is null once it has been replayed. */
   deadLetter?: { id: string | null; error: string; failures: number; failedAt: string | null };
 }

@@ -102,7 +102,7 @@ export function rebase<T extends object>(edited: T, opened: object = {}, current
     const now = (current as Members)[name];
     if (!(value instanceof Object)) return [name, sameValue(value, before) ? now : value];
     const absent = Object.fromEntries(Object.keys(now ?? {}).map((member) => [member, undefined]));
-    return [name, rebase({ ...absent, ...value }, before ?? {}, now ?? {})];
+    return [name, rebase({ ...absent, ...(value as Members) }, before ?? {}, now ?? {})];
   });
   return Object.fromEntries(entries) as T;
 }

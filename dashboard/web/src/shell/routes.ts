@@ -27,6 +27,7 @@ import { ClusterSettings } from '../pages/cluster/settings';
 import { ClusterUsage, OperatorUsage } from '../pages/cluster/usage';
 import { GettingStarted } from '../pages/cluster/start';
 import { OperatorWebhookDetail, OperatorWebhooks, WebhookDetail } from '../pages/cluster/webhooks';
+import { OperatorBacklogs } from '../pages/operator/backlogs';
 import { CellDetail } from '../pages/operator/cells';
 import { ClusterDetail, Clusters } from '../pages/operator/clusters';
 import { OperatorFindings } from '../pages/operator/findings';
@@ -177,6 +178,7 @@ const sections: Section[] = [
     pages: [
       page('admin/usage', 'Usage report', 'operator', OperatorUsage),
       page('admin/findings', 'Findings', 'operator', OperatorFindings),
+      page('admin/backlogs', 'Backlogs', 'operator', OperatorBacklogs),
       page('admin/refusals', 'Refusal lookup', 'operator', OperatorRefusals),
       page('admin/statements', 'Statements', 'operator', OperatorStatements, {
         detail: OperatorStatement,

@@ -18,13 +18,15 @@ interface AmountRules {
   /** Words that stand for "not set", such as "unlimited". */
   words?: string[];
   min?: number;
+  max?: number;
 }
 
 /** Returns null for one of the words, and throws if the text is not understood. */
-function readAmount(text: string, { kind, words, min = -Infinity }: AmountRules): number | null {
+function readAmount(text: string, { kind, words, min = -Infinity, max = Infinity }: AmountRules): number | null {
   if (words?.includes(text.toLowerCase())) return null;
   const n = amounts[kind].parse(text);
   if (n < min) throw new Error(`must be at least ${amounts[kind].text(min)}`);
+  if (n > max) throw new Error(`must be at most ${amounts[kind].text(max)}`);
   return n;
 }
 
@@ -237,6 +239,7 @@ export function AmountInput({
   kind,
   words,
   min,
+  max,
   placeholder,
   ...field
 }: FieldProps & AmountRules & { placeholder?: string }) {
@@ -253,7 +256,7 @@ export function AmountInput({
   let understood = '';
   let problem: string | undefined;
   try {
-    const n = text ? readAmount(text, { kind, words, min }) : null;
+    const n = text ? readAmount(text, { kind, words, min, max }) : null;
     if (n !== null && amounts[kind].describe(n) !== text) understood = amounts[kind].describe(n);
   } catch (error) {
     problem = toApiError(error).message;
@@ -262,7 +265,7 @@ export function AmountInput({
   return labelled(
     <>
       <input
-        ref={(input) => void (input && amountFields.set(input, { kind, words, min, label: field.label }))}
+        ref={(input) => void (input && amountFields.set(input, { kind, words, min, max, label: field.label }))}
         autocomplete="off"
         spellcheck={false}
         placeholder={placeholder}

@@ -3,10 +3,11 @@ import type { RenderableProps } from 'preact';
 import { api } from '../../api/client';
 import type { ApiKey, Key, KeyCreator, Limits } from '../../api/control';
 import { keyLimits, limitField, showLimit } from '../../api/limits';
+import { useRetentionRules } from '../../api/retention';
 import { patchShown } from '../../api/save';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Confirm, ConfirmButton, Dialog, FormButton, Opens } from '../../ui/dialog';
-import { Empty, Notice } from '../../ui/feedback';
+import { Empty, Notice, Skeleton } from '../../ui/feedback';
 import { AmountInput, Fieldset, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
@@ -61,7 +62,7 @@ export const Revoke = ({ url, of: key }: { url: string; of: Key }) => (
   </ConfirmButton>
 );
 
-export function Secret({ secret, command, children }: RenderableProps<{ secret: string; command: string }>) {
+export function Secret({ secret, command, children }: RenderableProps<{ secret: string; command?: string }>) {
   return (
     <Dialog title="Your new key" wide>
       <Notice tone="warn">Copy the key now. You cannot look it up later.</Notice>
@@ -69,16 +70,21 @@ export function Secret({ secret, command, children }: RenderableProps<{ secret: 
       {children}
       <h3>Try it</h3>
       <p>This command checks that the key works. It leaves your applications' queues as they are.</p>
-      <Code label="Command" text={command} />
+      {command ? <Code label="Command" text={command} /> : <Skeleton />}
     </Dialog>
   );
 }
 
-const reveal = ({ key = '', scopes, only }: ApiKey) => (
-  <Secret secret={key} command={firstCommand(key, scopes, only)}>
-    {allowsNoQueue(only) && <Notice>This key can use no queue, only its KV namespaces.</Notice>}
-  </Secret>
-);
+function NewSecret({ of: { key = '', scopes, only } }: { of: ApiKey }) {
+  const rules = useRetentionRules();
+  return (
+    <Secret secret={key} command={rules.loading ? undefined : firstCommand(key, scopes, only, rules)}>
+      {allowsNoQueue(only) && <Notice>This key can use no queue, only its KV namespaces.</Notice>}
+    </Secret>
+  );
+}
+
+const reveal = (key: ApiKey) => <NewSecret of={key} />;
 
 function restrictions(key: ApiKey) {
   const rates = keyLimits.filter((l) => l.name && typeof key.limits[l.field] === 'number');

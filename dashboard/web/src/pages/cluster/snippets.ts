@@ -1,4 +1,5 @@
 import type { Restriction } from '../../api/control';
+import type { RetentionRules } from '../../api/retention';
 import { standalone } from '../../api/session';
 
 const api = `${location.origin}/api/v1`;
@@ -7,13 +8,33 @@ const api = `${location.origin}/api/v1`;
 export const sampleQueue = 'queengate-sample';
 
 const pushBody = `{"items":[{"queue":"${sampleQueue}","payload":{"hello":"world"}}]}`;
-const configureBody = `{"queue":"${sampleQueue}","options":{"retentionEnabled":true,"retentionSeconds":0,"completedRetentionSeconds":3600}}`;
 const pop = `/pop/queue/${sampleQueue}?consumerGroup=workers&subscriptionMode=all&wait=true`;
 
 const curl = (key: string) => (standalone ? 'curl -sS' : `curl -sS -H "Authorization: Bearer ${key}"`);
-const curlConfigure = (key: string) => `${curl(key)} '${api}/configure' -d '${configureBody}'`;
 const curlPush = (key: string) => `${curl(key)} '${api}/push' -d '${pushBody}'`;
 const curlPop = (key: string) => `${curl(key)} '${api}${pop}&autoAck=true'`;
+
+const hour = 3600;
+
+/** The retention of the sample queue, in seconds. `all` is 0 unless the plan requires a retention of all messages. */
+interface Periods {
+  all: number;
+  completed: number;
+}
+
+export const samplePeriods = ({ ceiling = Infinity, required = 0 }: Partial<RetentionRules> = {}): Periods => ({
+  all: required,
+  completed: Math.min(hour, ceiling),
+});
+
+function curlExample({ all, completed }: Periods) {
+  const options = { retentionEnabled: true, retentionSeconds: all, completedRetentionSeconds: completed };
+  const body = JSON.stringify({ queue: sampleQueue, options });
+  return {
+    push: { code: `${curl('$KEY')} '${api}/configure' -d '${body}'\n${curlPush('$KEY')}` },
+    consume: { code: curlPop('$KEY') },
+  };
+}
 
 const shellQuoted = (text: string) => `'${text.replaceAll("'", String.raw`'\''`)}'`;
 
@@ -44,11 +65,18 @@ const consoleRoutes: Record<string, string> = {
 };
 
 /** A command that a key with these rights may run, and that changes at most the sample queue. */
-export function firstCommand(key: string, scopes: string[], only?: Restriction) {
+export function firstCommand(
+  key: string,
+  scopes: string[],
+  only: Restriction | undefined,
+  { refuses }: RetentionRules,
+) {
   const routes = scopes.map((scope) => consoleRoutes[scope]);
   if (routes.every(Boolean)) return `${curl(key)} '${location.origin}/api/console/${routes[0] ?? 'keys'}'`;
   if (only) return restrictedCommand(key, scopes, only);
-  if (scopes.includes('produce')) return curlPush(key);
+  // A plan that refuses queues without a retention would not let a push or pop create the sample queue.
+  if (scopes.includes('produce')) return refuses ? restrictedCommand(key, scopes, {}) : curlPush(key);
+  if (scopes.includes('consume') && refuses) return restrictedCommand(key, ['consume'], { consume: [sampleQueue] });
   return scopes.includes('consume') ? curlPop(key) : `${curl(key)} '${api}/resources/queues'`;
 }
 
@@ -75,10 +103,10 @@ const queue = qg.queue('${sampleQueue}');
 ${body}`,
 });
 
-const typescript = {
+const typescript = ({ all, completed }: Periods) => ({
   push: typescriptProgram(
     'push',
-    `await queue.configure({ completedRetentionMs: 3_600_000 });
+    `await queue.configure({ ${all ? `retentionSeconds: ${all}, ` : ''}completedRetentionSeconds: ${completed} });
 await queue.push({ hello: 'world' });`,
     'npm install --save-dev typescript @types/node\n',
   ),
@@ -88,7 +116,7 @@ await queue.push({ hello: 'world' });`,
   console.log(message.data); // returning acknowledges the message
 });`,
   ),
-};
+});
 
 const pythonProgram = (name: string, body: string): Example => ({
   file: `${name}.py`,
@@ -103,10 +131,10 @@ with Queengate(os.environ["URL"]${standalone ? '' : ', os.environ["KEY"]'}) as q
 ${body}`,
 });
 
-const python = {
+const python = ({ all, completed }: Periods) => ({
   push: pythonProgram(
     'push',
-    `    queue.configure(retain_completed=3600)
+    `    queue.configure(${all ? `retention=${all}, ` : ''}retain_completed=${completed})
     queue.push({"hello": "world"})`,
   ),
   consume: pythonProgram(
@@ -116,7 +144,7 @@ const python = {
 
     queue.consume(handle, group="workers", start="all")`,
   ),
-};
+});
 
 function goProgram(name: string, imports: string[], body: string): Example {
   const standard = ['context', 'log', 'os', ...imports].sort();
@@ -141,11 +169,13 @@ ${body}
   return { file: `${name}/main.go`, run: `go run ./${name}`, code };
 }
 
-const go = {
+const goPeriod = (seconds: number) => `new(${seconds === hour ? 'time.Hour' : `${seconds} * time.Second`})`;
+
+const go = ({ all, completed }: Periods) => ({
   push: goProgram(
     'push',
     ['time'],
-    `	if _, err := c.Configure(ctx, "${sampleQueue}", client.QueueOptions{CompletedRetention: new(time.Hour)}); err != nil {
+    `	if _, err := c.Configure(ctx, "${sampleQueue}", client.QueueOptions{${all ? `Retention: ${goPeriod(all)}, ` : ''}CompletedRetention: ${goPeriod(completed)}}); err != nil {
 		log.Fatal(err)
 	}
 	if _, err := c.Push(ctx, client.Item{Queue: "${sampleQueue}", Payload: map[string]string{"hello": "world"}}); err != nil {
@@ -160,13 +190,13 @@ const go = {
 		return nil // acknowledges the message
 	}, client.ConsumeOptions{PopOptions: client.PopOptions{Group: "workers", SubscriptionMode: client.FromAll}}))`,
   ),
-};
+});
 
-export function snippets(language: string): Record<'push' | 'consume', Example> {
-  if (language === 'ts') return typescript;
-  if (language === 'python') return python;
-  if (language === 'go') return go;
-  return { push: { code: `${curlConfigure('$KEY')}\n${curlPush('$KEY')}` }, consume: { code: curlPop('$KEY') } };
+export function snippets(language: string, periods = samplePeriods()): Record<'push' | 'consume', Example> {
+  if (language === 'ts') return typescript(periods);
+  if (language === 'python') return python(periods);
+  if (language === 'go') return go(periods);
+  return curlExample(periods);
 }
 
 /** The page of the manual that continues the examples. */

@@ -2,11 +2,13 @@ import { useEffect, useState } from 'preact/hooks';
 import { send, toApiError } from '../../api/http';
 import { useQuery, useSizedQuery } from '../../api/query';
 import type { Totals } from '../../api/queues';
+import { useRetentionRules } from '../../api/retention';
 import { can, standalone } from '../../api/session';
+import { amounts } from '../../lib/amounts';
 import { plural } from '../../lib/format';
 import { savedLanguage, saveLanguage } from '../../lib/language';
 import { href, useParams } from '../../lib/router';
-import { Loaded, Notice } from '../../ui/feedback';
+import { Loaded, Notice, Skeleton } from '../../ui/feedback';
 import { Card, Page, Segmented } from '../../ui/layout';
 import { Code } from '../../ui/values';
 import { NewKeyButton } from './keys';
@@ -18,6 +20,7 @@ import {
   installation,
   kafkaSettings,
   languages,
+  samplePeriods,
   sampleQueue,
   snippets,
   type Example,
@@ -100,7 +103,11 @@ export function GettingStarted() {
   const totals = useSizedQuery<Totals>('/api/v1/resources/overview', (t) => t.partitions);
   const served = useQuery('/sdk/', undefined, loadPackages);
   const install = installation(language, served.data?.packages);
-  const { push, consume } = snippets(language);
+  const rules = useRetentionRules();
+  const periods = samplePeriods(rules);
+  const { push, consume } = snippets(language, periods);
+  const { describe } = amounts.seconds;
+  const atMost = periods.all ? `, and no message for more than ${describe(periods.all)}` : '';
   const first = install ? 3 : 2;
   return (
     <Page
@@ -128,9 +135,9 @@ export function GettingStarted() {
       )}
       <Card
         title={`${first}. Push a message`}
-        about={`The examples use only the queue ${sampleQueue}, which keeps completed messages for an hour. Choose another name for real work.`}
+        about={`The examples use only the queue ${sampleQueue}, which keeps completed messages for ${describe(periods.completed)}${atMost}. Choose another name for real work.`}
       >
-        <Program name="Push" of={push} />
+        {rules.loading ? <Skeleton /> : <Program name="Push" of={push} />}
         <Loaded query={totals}>
           {({ messages }) =>
             messages.total ? (

@@ -142,7 +142,7 @@ function Editor({ owner, hook }: { owner: Owner; hook?: Webhook }) {
     if (!events.length && !alerts.length) throw new Error('Choose at least one event.');
     const body = {
       url: values.text('url'),
-      events: events.length === all.length ? [] : [...events, ...alerts],
+      events: all.every((event) => events.includes(event)) ? [] : [...events, ...alerts],
       thresholds,
     };
     if (!hook) return reveal(await api.post(owner.url, body));

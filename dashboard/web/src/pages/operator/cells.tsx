@@ -89,12 +89,14 @@ function Health({ cell }: { cell: string }) {
   );
 }
 
+const defaultCapacity = 10_000;
+
 function EditCell({ cell }: { cell?: Cell }) {
   async function save(values: Values) {
     const body = {
       ...Object.fromEntries(values),
       base_url: values.list('base_url').join(','),
-      capacity_msgs_per_sec: values.number('capacity_msgs_per_sec'),
+      capacity_msgs_per_sec: values.number('capacity_msgs_per_sec') ?? defaultCapacity,
       capacity_bytes: values.number('capacity_bytes') ?? 0,
     };
     await (cell ? patchShown(admin`/cells/${cell.slug}`, cell, body) : api.post(admin`/cells`, body));
@@ -127,7 +129,7 @@ function EditCell({ cell }: { cell?: Cell }) {
           kind="rate"
           min={1}
           hint="Weighs the cell in placement."
-          placeholder="10000"
+          placeholder={String(defaultCapacity)}
           initial={cell?.capacity_msgs_per_sec}
         />
         <AmountInput

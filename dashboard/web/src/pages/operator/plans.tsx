@@ -133,9 +133,7 @@ export function PlanEditor() {
       }
     >
       {source ? (
-        <Loaded query={query}>
-          {(plan) => <PlanForm initial={plan} existing={id ? plan : undefined} />}
-        </Loaded>
+        <Loaded query={query}>{(plan) => <PlanForm initial={plan} existing={id ? plan : undefined} />}</Loaded>
       ) : (
         <PlanForm initial={blank} />
       )}

@@ -2,12 +2,12 @@
 import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
-import { listJobs } from '../../api/job-list';
+import { errorWithheld, listJobs } from '../../api/job-list';
 import type { JobFilter } from '../../api/jobs';
 import { live, mapQuery, slow, useQuery } from '../../api/query';
 import type { ErrorSignature, Redrive } from '../../api/queues';
 import { can } from '../../api/session';
-import { clip, count, plural } from '../../lib/format';
+import { clip, count, plural, sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, withQuery } from '../../lib/router';
 import { noteTyping } from '../../lib/settled';
@@ -21,8 +21,6 @@ import { nameFilter } from './job-actions';
 
 const url = '/api/v1/dlq/redrive';
 const recentShown = 3;
-/** What the server sends in place of an error text to a user who may not read payloads. */
-const errorWithheld = '(error text withheld: needs permission to read payloads)';
 
 /** Offers the queue's kinds of error, the most common first. */
 export function ErrorFilter({ queue, signature = '' }: JobFilter) {
@@ -80,10 +78,14 @@ export const BulkActions = ({ filter }: { filter: JobFilter }) =>
 
 function ReplayAll({ filter }: { filter: JobFilter }) {
   const [narrower, setNarrower] = useState<Selection>();
-  const [request, matches] = useMatches({ ...filter, ...narrower });
+  const counted = useMatches({ ...filter, ...narrower });
+  // A new count after a lost response would make the repeat another request.
+  const [submitted, setSubmitted] = useState<typeof counted>();
+  const [request, matches] = submitted ?? counted;
   function recount({ target }: Event) {
     const values = new Values((target as HTMLInputElement).form as HTMLFormElement);
     noteTyping();
+    setSubmitted(undefined);
     try {
       setNarrower({ error: values.optional('error'), limit: values.number('limit') });
     } catch {
@@ -96,7 +98,8 @@ function ReplayAll({ filter }: { filter: JobFilter }) {
       rate: values.number('rate'),
       limit: values.number('limit'),
     };
-    await api.post(url, { ...request, ...options });
+    setSubmitted([request, matches]);
+    await api.postOnce(url, { ...request, ...options });
     return 'Replay started';
   }
   return (
@@ -132,6 +135,11 @@ function DeleteAll({ filter }: { filter: JobFilter }) {
 
 const shareDone = (p: Redrive['progress']) => (p.matched ? (p.moved + p.duplicate + p.failed + p.gone) / p.matched : 1);
 
+async function stop({ id }: Redrive) {
+  const { state } = await api.delete<Redrive>(url + path`/${id}`);
+  if (state !== 'cancelled') throw new Error('The replay had already ended, so nothing was stopped.');
+}
+
 export function BulkReplays({ queue }: { queue?: string }) {
   const query = useQuery<{ redrives: Redrive[] }>(withQuery(url, { queue }), live);
   if (!query.error && !query.data?.redrives.length) return null;
@@ -143,7 +151,12 @@ export function BulkReplays({ queue }: { queue?: string }) {
         rows={mapQuery(query, ({ redrives }) => redrives.filter((r, i) => i < recentShown || r.state === 'running'))}
         columns={[
           { title: 'Queue', cell: (r) => showName(r.queue) },
-          { title: 'State', kind: 'wrap', cell: (r) => <Status of={r.state} />, note: (r) => r.errorMessage },
+          {
+            title: 'State',
+            kind: 'wrap',
+            cell: (r) => <Status of={r.state} />,
+            note: (r) => r.errorMessage && sentence(r.errorMessage),
+          },
           {
             title: 'Progress',
             cell: (r) => <Meter label="Progress" share={shareDone(r.progress)} />,
@@ -160,7 +173,7 @@ export function BulkReplays({ queue }: { queue?: string }) {
                   target={{ Queue: r.queue }}
                   count={plural(r.progress.matched - r.progress.moved, 'dead letter')}
                   harmless
-                  run={() => api.delete(url + path`/${r.id}`)}
+                  run={() => stop(r)}
                   done="Replay stopped"
                 >
                   Those already replayed stay in the queue. The rest remain dead letters.

@@ -5,7 +5,7 @@ import { invalid, path, toApiError } from '../../api/http';
 import type { Job } from '../../api/queues';
 import { count, plural } from '../../lib/format';
 import { withQuery } from '../../lib/router';
-import { Confirm, ConfirmButton, Opens } from '../../ui/dialog';
+import { Confirm, Opens } from '../../ui/dialog';
 import { Input, type Values } from '../../ui/form';
 import { nameJobs } from './job-actions';
 
@@ -32,10 +32,11 @@ export async function readDestination(values: Values) {
 }
 
 /**
- * Acts on dead letters one at a time, by offset, which keeps their order in a partition. One that is already gone counts
- * as done, so after a failure the same dialog can be submitted again.
+ * Acts on dead letters one at a time, by offset, which keeps their order in a partition. It passes over those that are
+ * already gone, and returns their number, so after a failure the same dialog can be submitted again.
  */
 async function forEachLetter(jobs: Job[], act: (id: string, job: Job) => Promise<unknown>) {
+  let gone = 0;
   for (const [done, job] of jobs.toSorted((a, b) => a.offset - b.offset).entries()) {
     try {
       await act(job.deadLetterId ?? '', job);
@@ -44,8 +45,15 @@ async function forEachLetter(jobs: Job[], act: (id: string, job: Job) => Promise
       if (jobs.length === 1) throw error;
       if (error.status !== 404)
         throw new Error(`Stopped after ${done} of ${jobs.length}: ${error.message}`, { cause: failure });
+      gone++;
     }
   }
+  return gone;
+}
+
+function report(done: number, verb: string, gone: number) {
+  const text = `${plural(done, 'dead letter')} ${verb}`;
+  return gone ? `${text}; ${count(gone)} had been replayed or deleted before` : text;
 }
 
 const describe = (jobs: Job[]) => ({ target: nameJobs(jobs), count: plural(jobs.length, 'dead letter') });
@@ -54,11 +62,11 @@ export function ReplayButton({ label = 'Replay', jobs }: { label?: string; jobs:
   async function replay(values: Values) {
     const destination = await readDestination(values);
     const results: string[] = [];
-    await forEachLetter(jobs, async (id) =>
+    const gone = await forEachLetter(jobs, async (id) =>
       results.push((await api.post<{ result: string }>(path`/api/v1/dlq/${id}/replay`, destination)).result),
     );
     const duplicates = results.filter((result) => result === 'duplicate').length;
-    const replayed = `${plural(results.length - duplicates, 'dead letter')} replayed`;
+    const replayed = report(results.length - duplicates, 'replayed', gone);
     return duplicates ? `${replayed}; ${count(duplicates)} already in the queue` : replayed;
   }
   return (
@@ -80,16 +88,15 @@ function remove(id: string, { partitionId, transactionId }: Job) {
 }
 
 export function DeleteButton({ label, jobs }: { label: string; jobs: Job[] }) {
+  async function removeAll() {
+    const gone = await forEachLetter(jobs, remove);
+    return report(jobs.length - gone, 'deleted', gone);
+  }
   return (
-    <ConfirmButton
-      label={label}
-      needs="admin"
-      {...describe(jobs)}
-      typed="delete"
-      run={() => forEachLetter(jobs, remove)}
-      done={`${describe(jobs).count} deleted`}
-    >
-      A deleted dead letter cannot be replayed.
-    </ConfirmButton>
+    <Opens label={label} kind="danger" needs="admin">
+      <Confirm title={label} {...describe(jobs)} typed="delete" onSubmit={removeAll}>
+        <p>A deleted dead letter cannot be replayed.</p>
+      </Confirm>
+    </Opens>
   );
 }

@@ -3,11 +3,13 @@ import { path } from '../../api/http';
 import { countsUrl, showCount, type JobPage } from '../../api/jobs';
 import { slow, useQuery, useSizedQuery } from '../../api/query';
 import { listedPartitions, type Counts, type Partition, type QueueDetail } from '../../api/queues';
+import { listSchedules } from '../../api/schedules';
+import { standalone } from '../../api/session';
 import { bytes, count, plural } from '../../lib/format';
-import { showName } from '../../lib/names';
+import { showName, showNames } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
 import { Confirm, Opens } from '../../ui/dialog';
-import { Empty, Loaded, Notice } from '../../ui/feedback';
+import { Empty, Failure, Loaded, Notice } from '../../ui/feedback';
 import { Card, Page, Segmented, Stat } from '../../ui/layout';
 import { actions, linked, numeric, SearchTable } from '../../ui/table';
 import { Time } from '../../ui/values';
@@ -153,6 +155,9 @@ function Remove({ queue, partition, counts: { total, deadLetter }, entirely }: R
   const amount =
     data &&
     `${plural(total, 'message')}, ${plural(deadLetter, 'dead letter')}, ${showCount('delayed', data.counts)} delayed`;
+  const asksSchedules = !!entirely && !standalone;
+  const schedules = useQuery(asksSchedules ? '/api/v1/schedules' : null, undefined, listSchedules);
+  const pushing = schedules.data?.filter((s) => s.queue === queue).map((s) => s.name) ?? [];
   async function remove() {
     await api.delete(path`/api/v1/resources/queues/${queue}`);
     navigate(href('queues'));
@@ -171,6 +176,7 @@ function Remove({ queue, partition, counts: { total, deadLetter }, entirely }: R
       target={{ Queue: queue, Partition: partition }}
       count={{ error, data: amount }}
       typed={partition ?? queue}
+      disabled={asksSchedules && !schedules.data && !schedules.error}
       onSubmit={entirely ? remove : clear}
     >
       <p>
@@ -178,6 +184,14 @@ function Remove({ queue, partition, counts: { total, deadLetter }, entirely }: R
         the list's filters.{' '}
         {entirely ? 'Its options and consumer positions are deleted too.' : 'The queue keeps its options.'}
       </p>
+      {schedules.error && <Failure error={schedules.error}>Schedules that push to it could not be listed.</Failure>}
+      {pushing.length > 0 && (
+        <Notice tone="warn" action={<a href={href('schedules')}>Open the schedules</a>}>
+          The next push of {pushing.length === 1 ? 'the schedule' : 'any of the schedules'} {showNames(pushing)} creates
+          this queue again, with default options. To prevent that, delete or change{' '}
+          {pushing.length === 1 ? 'it' : 'them'} first.
+        </Notice>
+      )}
     </Confirm>
   );
 }

@@ -78,7 +78,7 @@ export function EphemeralQueues() {
 function Configure({ existing }: { existing?: Queue }) {
   async function save(values: Values) {
     const queue = existing?.queue ?? values.text('queue');
-    const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name)]));
+    const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name) ?? null]));
     const options = { ...numbers, policy: values.text('policy') };
     await saveShown<Queue, unknown>({
       url: listURL + path`/${queue}`,
@@ -111,6 +111,7 @@ function Configure({ existing }: { existing?: Queue }) {
           name={name}
           label={label}
           kind={kind}
+          min={name === 'ttlSeconds' ? 0 : 1}
           placeholder="Default"
           initial={existing?.options[name]}
         />

@@ -45,8 +45,8 @@ export function JobGroups({ of: message }: { of: Message }) {
       <Table<GroupJob>
         label="Consumer groups"
         rowId={(g) => g.name}
-        rows={message.consumerGroups ?? []}
-        empty={<Notice>No group has polled this partition yet.</Notice>}
+        rows={message.consumerGroups?.filter((g) => !g.skipped) ?? []}
+        empty={<Notice>No group that receives this job has polled its partition yet.</Notice>}
         columns={[
           { title: 'Group', cell: (g) => <GroupLink group={g.name} queue={message.queue} /> },
           { title: 'State', cell: (g) => <JobState of={g.state} /> },

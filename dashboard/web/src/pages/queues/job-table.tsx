@@ -128,7 +128,8 @@ const State = ({ of: j }: { of: Job }) => (
 );
 
 function timing(j: Job) {
-  if (j.replay?.copy) return <CopyLink of={j} />;
+  const isOwnReplay = j.state === 'replayed' || j.replay?.consumerGroup === j.consumerGroup;
+  if (j.replay?.copy && isOwnReplay) return <CopyLink of={j} />;
   if (j.state === 'retrying' && !j.retryAt) return j.suspect ? 'Crash suspect' : 'Due now';
   const times = {
     Due: j.deliverAt ?? j.retryAt,

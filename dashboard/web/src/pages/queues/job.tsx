@@ -1,7 +1,7 @@
 // The page of one message, with its job in each consumer group.
 import { path } from '../../api/http';
 import { live, useQuery } from '../../api/query';
-import type { Message, TraceEvent } from '../../api/queues';
+import { groupLabel, type Message, type TraceEvent } from '../../api/queues';
 import { standalone } from '../../api/session';
 import { showName } from '../../lib/names';
 import { href, useParams, visit } from '../../lib/router';
@@ -56,7 +56,8 @@ export function JobDetail() {
               <DeadLetterErrors of={m} />
               {m.replay && (
                 <Notice>
-                  Replayed on <Time at={m.replay.replayedAt} />. <CopyLink of={m} />
+                  Replayed {m.replay.consumerGroup && `for ${groupLabel(m.replay.consumerGroup)} `}on{' '}
+                  <Time at={m.replay.replayedAt} />. <CopyLink of={m} />
                   {m.lastError && !m.consumerGroups?.some((g) => g.deadLetter) && (
                     <small class="error-text">It had failed with: {m.lastError}</small>
                   )}

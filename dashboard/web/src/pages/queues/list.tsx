@@ -2,16 +2,16 @@ import { api } from '../../api/client';
 import { configureQueue } from '../../api/configure';
 import { mapQuery, slow, useQuery, useSizedQuery } from '../../api/query';
 import type { QueueSummary } from '../../api/queues';
+import { useRetentionRules } from '../../api/retention';
 import { can } from '../../api/session';
 import { bytes, count, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, withQuery } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
-import { Checkbox, Input, type Values } from '../../ui/form';
+import { AmountInput, Checkbox, Input, type Values } from '../../ui/form';
 import { CardPage } from '../../ui/layout';
 import { numeric, SearchTable, type Column } from '../../ui/table';
-import { useProposedRetention } from './storage';
 
 export const QueueLink = ({ queue }: { queue: string }) => (
   <a href={href('queues/detail', { queue })} title={showName(queue)}>
@@ -109,21 +109,22 @@ export function Queues() {
 }
 
 function NewQueue() {
-  const seconds = useProposedRetention();
+  const { proposed: seconds, required, loading } = useRetentionRules();
   async function create(values: Values) {
     const queue = values.text('queue');
-    const retentionEnabled = values.has('retention');
+    const deletesCompleted = values.has('retention');
     const options = {
       unordered: values.has('unordered'),
-      retentionEnabled,
-      completedRetentionSeconds: retentionEnabled ? seconds : 0,
+      retentionEnabled: deletesCompleted || !!required,
+      retentionSeconds: values.number('retentionSeconds'),
+      completedRetentionSeconds: deletesCompleted ? seconds : 0,
     };
     await configureQueue(queue, options);
     navigate(href('queues/detail', { queue }));
     return 'Queue created';
   }
   return (
-    <FormDialog title="New queue" submit="Create queue" onSubmit={create}>
+    <FormDialog title="New queue" submit="Create queue" disabled={loading} onSubmit={create}>
       <Input
         name="queue"
         label="Name"
@@ -135,6 +136,18 @@ function NewQueue() {
         label="Unordered"
         hint="For independent jobs, which run in parallel. This is permanent."
       />
+      {required && (
+        <AmountInput
+          name="retentionSeconds"
+          label="Retention"
+          kind="seconds"
+          required
+          min={1}
+          max={required}
+          initial={required}
+          hint={`Deletes older messages, read or not. Your plan requires one of at most ${duration(required)}.`}
+        />
+      )}
       {seconds > 0 && (
         <Checkbox
           name="retention"

@@ -1,5 +1,7 @@
 import { configureQueue } from '../../api/configure';
+import { invalid } from '../../api/http';
 import type { QueueDetail, QueueOptions } from '../../api/queues';
+import { useRetentionRules, type RetentionRules } from '../../api/retention';
 import { can } from '../../api/session';
 import { amounts, type AmountKind } from '../../lib/amounts';
 import { plural } from '../../lib/format';
@@ -94,8 +96,29 @@ function read(values: Values, name: string, current: Value): Value {
 
 const byName = (changes: { name: string; value: Value }[]) => Object.fromEntries(changes.map((c) => [c.name, c.value]));
 
+/** Every plan allows a deduplication window of a day. */
+const freeDedupWindow = 86_400;
+
+/** Throws what the plan would refuse, so that it is not previewed first. */
+function checkPlan(changed: Partial<QueueOptions>, options: QueueOptions, { ceiling, refuses }: RetentionRules) {
+  if (ceiling === undefined) return;
+  const longest: Partial<Record<string, number>> = {
+    retentionSeconds: ceiling,
+    completedRetentionSeconds: ceiling,
+    dedupWindowSeconds: Math.max(ceiling, freeDedupWindow),
+  };
+  for (const [name, label] of all) {
+    const max = longest[name] ?? Infinity;
+    if (Number(changed[name]) > max) throw invalid(name, `${label}: your plan allows at most ${show(max, 'seconds')}.`);
+  }
+  const isCompacted = options.cleanupPolicy === 'compact';
+  if (refuses && !isCompacted && !(changed.retentionSeconds ?? options.retentionSeconds))
+    throw invalid('retentionSeconds', `Retention: your plan requires one, of at most ${show(ceiling, 'seconds')}.`);
+}
+
 export function Options({ detail }: { detail: QueueDetail }) {
   const { name: queue, options: stored } = detail;
+  const rules = useRetentionRules();
   // The server keeps dead letters if either of two options is on, so one checkbox reads and writes both.
   const options: QueueOptions = { ...stored, deadLetterQueue: !!stored.deadLetterQueue || !!stored.dlqAfterMaxRetries };
   if (!stored.retentionEnabled) Object.assign(options, { retentionSeconds: 0, completedRetentionSeconds: 0 });
@@ -105,6 +128,7 @@ export function Options({ detail }: { detail: QueueDetail }) {
       .map(([name, label, more]) => ({ name, label, kind: more?.kind, value: read(values, name, options[name]) }))
       .filter(({ name, value }) => value !== (options[name] ?? ''));
     if (!changes.length) throw new Error('Nothing has changed.');
+    checkPlan(byName(changes), options, rules);
     async function save() {
       const changed = await withRetentionSwitch(queue, byName(changes));
       const sent = { ...changed, dlqAfterMaxRetries: changed.deadLetterQueue };
@@ -149,7 +173,7 @@ export function Options({ detail }: { detail: QueueDetail }) {
   }
   return (
     <Card>
-      <Form submit="Review changes" disabled={!can('admin')} onSubmit={review}>
+      <Form submit="Review changes" disabled={!can('admin') || rules.loading} onSubmit={review}>
         <fieldset class="stack sections" disabled={!can('admin')}>
           {Object.entries(common).map(([legend, names]) => (
             <Fieldset key={legend} legend={legend}>

@@ -1,4 +1,4 @@
-import { api } from '../../api/client';
+import { api, withKey } from '../../api/client';
 import type { Message } from '../../api/queues';
 import { FormButton } from '../../ui/dialog';
 import { Input, TextArea, type Values } from '../../ui/form';
@@ -22,15 +22,19 @@ export function withPayload(values: Values, fields: object) {
 }
 
 async function push(values: Values) {
-  const item = withPayload(values, {
+  const typedId = values.optional('transactionId');
+  const fields = {
     queue: values.text('queue'),
     partition: values.optional('partition'),
-    transactionId: values.optional('transactionId'),
     headers: readHeaders(values),
-  });
+  };
+  const item = (id?: string) => withPayload(values, { ...fields, transactionId: typedId ?? id });
   const path = '/api/v1/push?spool=false&spoolUnordered=true';
-  const [result] = await api.post<[{ status: string; error?: string }]>(path, `{"items":[${item}]}`);
-  const outcome = outcomes[result.status];
+  const [result] = await withKey(path, item(), (id) =>
+    api.post<[{ status: string; error?: string }]>(path, `{"items":[${item(id)}]}`),
+  );
+  // Only this dialog's earlier attempt can have had a generated id.
+  const outcome = outcomes[result.status === 'duplicate' && !typedId ? 'queued' : result.status];
   if (!outcome) throw new Error(`Push failed: ${result.error ?? result.status}`);
   return outcome;
 }

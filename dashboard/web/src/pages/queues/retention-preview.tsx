@@ -26,6 +26,7 @@ export async function previewRetention(queue: string, changed: Partial<QueueOpti
   try {
     preview = await api.get(`${path`/api/v1/resources/queues/${queue}/retention-preview`}?${query.toString()}`);
   } catch (error) {
+    if ([400, 403].includes(toApiError(error).status)) throw error; // the save would be refused too
     const warning = (
       <Notice tone="warn">
         Retention also applies to messages already stored, and deletes them permanently. They could not be counted:{' '}

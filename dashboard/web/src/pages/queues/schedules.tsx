@@ -83,7 +83,7 @@ function Actions({ of: { name, queue, paused } }: { of: Schedule }) {
       <Opens label={can('admin') ? 'Edit' : 'Inspect'}>
         <Details name={name} />
       </Opens>
-      <ConfirmButton label="Run now" {...subject} harmless run={() => api.post(`${url}/run`)} done="Message pushed">
+      <ConfirmButton label="Run now" {...subject} harmless run={() => api.postOnce(`${url}/run`)} done="Message pushed">
         It pushes its message once, now. Its ticks stay as they are.
       </ConfirmButton>
       <ConfirmButton

@@ -113,7 +113,7 @@ function Results({ id, terms, summary }: { id: string; terms: Terms; summary?: J
   const jobs = distinct([...(page?.matches ?? []), ...errors.flatMap((part) => part.data?.jobs ?? [])]);
   const comparing = errors.some((part) => part.loading);
   const notCompared = errors.find((part) => part.error)?.error;
-  const partlyCompared = errors.some((part) => part.data?.nextCursor);
+  const partlyCompared = page?.payloadsSearched && errors.some((part) => part.data?.nextCursor);
   const state = running || comparing ? 'Searching' : complete ? 'Search complete' : 'Search stopped';
   return (
     <>
@@ -142,7 +142,9 @@ function Results({ id, terms, summary }: { id: string; terms: Terms; summary?: J
       )}
       {notCompared && <Notice tone="warn">Some errors were not compared: {notCompared.message}</Notice>}
       {page && !page.payloadsSearched && !terms.field && (
-        <Notice>Only IDs and errors are compared, because your role cannot read payloads.</Notice>
+        <Notice>
+          Only IDs are compared. Payloads and errors are not searched, because your role cannot read them.
+        </Notice>
       )}
       {!!page?.unreadable && (
         <Notice tone="warn">Skipped {plural(page.unreadable, 'message')} that cannot be decoded or decrypted.</Notice>

@@ -1,11 +1,11 @@
 // What holds a queue's storage, and the offer to delete its completed messages.
 import { api } from '../../api/client';
 import { configureQueue, getQueue } from '../../api/configure';
-import type { EffectiveLimits } from '../../api/control';
 import { path } from '../../api/http';
 import { mapQuery, slow, useQuery } from '../../api/query';
 import { type QueueSummary } from '../../api/queues';
-import { can, standalone } from '../../api/session';
+import { useRetentionRules } from '../../api/retention';
+import { can } from '../../api/session';
 import { bytes, duration } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, route } from '../../lib/router';
@@ -34,18 +34,10 @@ interface Storage {
   partial: boolean;
 }
 
-const hour = 3600;
 const largestQueues = 3;
 
-/** The completed retention to propose, in seconds: the plan's default or an hour, within the plan's limit. */
-export function useProposedRetention() {
-  const limits = useQuery<EffectiveLimits>(standalone || !can('admin') ? null : '/api/console/limits').data?.limits;
-  const preferred = limits?.default_completed_retention_seconds ?? 0;
-  return Math.min(preferred || hour, limits?.max_retention_seconds ?? Infinity);
-}
-
 function SetRetention({ queue }: { queue: string }) {
-  const proposed = useProposedRetention();
+  const { proposed, ceiling, loading } = useRetentionRules();
   async function review(values: Values) {
     const page = route.get();
     const opened = await getQueue(queue);
@@ -60,14 +52,14 @@ function SetRetention({ queue }: { queue: string }) {
     );
   }
   return (
-    <FormDialog title={`Retention of ${showName(queue)}`} submit="Preview" onSubmit={review}>
+    <FormDialog title={`Retention of ${showName(queue)}`} submit="Preview" disabled={loading} onSubmit={review}>
       <AmountInput
-        key={proposed}
         name="seconds"
         label="Completed retention"
         kind="seconds"
         required
         min={1}
+        max={ceiling}
         initial={proposed}
         hint="Deletes older messages that every group has finished. They cannot be read again."
       />
