@@ -1,5 +1,5 @@
 import { type CancelTimer, startTimer } from './clock.js';
-import type { Codec } from './codec.js';
+import type { PayloadOptions } from './codec.js';
 import { integer, invalidArgument, PushError, type PushFailure } from './errors.js';
 import { PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { checkOptions } from './options.js';
@@ -37,7 +37,7 @@ const MAX_KEPT_FAILURES = 1000;
 export class Batcher<T> {
   readonly #transport: Transport;
   readonly #queue: string;
-  readonly #codec: Codec<T> | undefined;
+  readonly #payload: PayloadOptions<T>;
   readonly #signal: AbortSignal | undefined;
   readonly #lingerMs: number;
   readonly #buffer: number;
@@ -56,10 +56,10 @@ export class Batcher<T> {
   #latestFailures: PushFailure[] = [];
 
   /** @internal */
-  constructor(transport: Transport, queue: string, codec: Codec<T> | undefined, options: BatcherOptions) {
+  constructor(transport: Transport, queue: string, payload: PayloadOptions<T>, options: BatcherOptions) {
     this.#transport = transport;
     this.#queue = queue;
-    this.#codec = codec;
+    this.#payload = payload;
     this.#signal = options.signal;
     this.#maxItems = integer('maxItems', options.maxItems ?? 100, 1, 50_000);
     this.#lingerMs = integer('lingerMs', options.lingerMs ?? 10, 0);
@@ -101,7 +101,7 @@ export class Batcher<T> {
 
   #encode(data: T, options: PushOptions, span: Span | undefined): EncodedItem {
     try {
-      return encodeItem(this.#queue, data, options, this.#codec, span?.inject(options));
+      return encodeItem(this.#queue, data, options, this.#payload, span?.inject(options));
     } catch (error) {
       span?.fail(error);
       throw error;

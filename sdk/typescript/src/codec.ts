@@ -1,4 +1,4 @@
-import { mark, stringifyExact } from './bigint.js';
+import { mark, parseExact, stringifyExact } from './bigint.js';
 import { describe, invalidArgument, isError } from './errors.js';
 
 /** Converts payloads to and from JSON text. Use one for decimals that a `number` would round, or for your own types. */
@@ -11,7 +11,10 @@ export interface Codec<T> {
 export interface PayloadOptions<T> {
   /** Replaces the default conversion, which is JSON with `bigint` for integers that a `number` would round. */
   codec?: Codec<T>;
-  /** Validates a received payload, as a schema library's `parse` does. */
+  /**
+   * Validates a payload, as a schema library's `parse` does. A consumer's handler gets its result. A push is refused if it
+   * throws for the payload's JSON form, and otherwise sends the original.
+   */
   parse?: (value: unknown) => T;
 }
 
@@ -88,6 +91,20 @@ export function encode<T>(value: T, codec?: Codec<T>): string {
   } catch (error) {
     throw invalidArgument(`cannot encode as JSON: ${describe(error)}`, error);
   }
+}
+
+/** Encodes a queue's payload. With `parse`, it refuses one that the queue's consumer would dead-letter. */
+export function encodePayload<T>(value: T, options: PayloadOptions<T> = {}): string {
+  const json = encode(value, options.codec);
+  if (!options.parse) return json;
+  try {
+    const result = decode(options, parseExact(json), json);
+    // A push does not wait for an async `parse`, whose unhandled rejection would end the process.
+    if (result instanceof Promise) result.catch(() => undefined);
+  } catch (error) {
+    throw invalidArgument(`the queue's parse refuses the payload: ${describe(error)}`, error);
+  }
+  return json;
 }
 
 /** Decodes a payload from its JSON text if there is a codec, and otherwise takes the parsed value. */

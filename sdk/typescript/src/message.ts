@@ -81,12 +81,16 @@ export abstract class BaseMessage<T> {
 }
 
 /** A message that a consumer gives to its handler. The handler's result settles it. */
-export class Message<T = unknown> extends BaseMessage<T> {
+export interface Message<T = unknown> extends Omit<BaseMessage<T>, 'delivery'> {
+  /** Aborts when the lease is lost (see `jobCancelled`), the handler times out, or a stopping consumer waits no longer. */
+  readonly signal: AbortSignal;
+}
+
+export class ConsumedMessage<T> extends BaseMessage<T> implements Message<T> {
   /** Created on first use, since it costs more than the rest of the message. */
   #controller: AbortController | undefined;
   #committing: Promise<unknown> | undefined;
 
-  /** Aborts when the lease is lost (see `jobCancelled`), the handler times out, or a stopping consumer waits no longer. */
   get signal(): AbortSignal {
     return (this.#controller ??= new AbortController()).signal;
   }

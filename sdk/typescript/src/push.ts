@@ -1,4 +1,4 @@
-import { type Codec, encode, toBase64 } from './codec.js';
+import { encode, encodePayload, type PayloadOptions, toBase64 } from './codec.js';
 import { invalidArgument, PushError, type PushFailure, QueengateError, UnavailableError } from './errors.js';
 import { newTransactionId } from './id.js';
 import type { ItemOptions, PushOptions, PushResult } from './item.js';
@@ -78,7 +78,7 @@ export function encodeItem<T>(
   queue: string,
   data: T,
   options: PushOptions,
-  codec?: Codec<T>,
+  format?: PayloadOptions<T>,
   traced?: ItemOptions,
 ): EncodedItem {
   const { partition, dedupUntil } = options;
@@ -91,7 +91,7 @@ export function encodeItem<T>(
   // The server would give an empty id a new value on every attempt.
   const transactionId = options.transactionId || newTransactionId();
   const resource = options.transactionId ? jobResource(queue, partition, transactionId) : undefined;
-  const payload = encode(data, codec);
+  const payload = encodePayload(data, format);
   const due = dueTime(options);
   if (due) {
     const timer = { op: 'push', queue, partition, txn: transactionId, ...due, dedupUntil, replace } as const;

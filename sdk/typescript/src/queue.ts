@@ -59,7 +59,7 @@ export class Queue<T = unknown> {
     checkOptions(options, ...PUSH_OPTIONS, 'signal');
     const span = this.#transport.tracer()?.send(this.name, [options]);
     const send = () => {
-      const item = encodeItem(this.name, data, options, this.payload.codec, span?.inject(options));
+      const item = encodeItem(this.name, data, options, this.payload, span?.inject(options));
       return this.#pushes.push(this.name, item, options.signal, span);
     };
     return span ? span.run(send) : send();
@@ -70,7 +70,7 @@ export class Queue<T = unknown> {
     checkOptions(options, 'signal');
     for (const item of items) checkOptions(item, 'data', ...PUSH_OPTIONS);
     const span = items.length > 0 ? this.#transport.tracer()?.send(this.name, items) : undefined;
-    const encodeOne = (item: Item<T>) => encodeItem(this.name, item.data, item, this.payload.codec, span?.inject(item));
+    const encodeOne = (item: Item<T>) => encodeItem(this.name, item.data, item, this.payload, span?.inject(item));
     const send = () => storeInOrder(this.#transport, items.map(encodeOne), options).then(requireStored);
     return span ? span.run(send) : send();
   }
@@ -78,7 +78,7 @@ export class Queue<T = unknown> {
   /** Returns a batcher, which collects single messages into pushes. */
   batcher(options: BatcherOptions = {}): Batcher<T> {
     checkOptions(options, 'maxItems', 'lingerMs', 'buffer', 'signal');
-    return new Batcher(this.#transport, this.name, this.payload.codec, options);
+    return new Batcher(this.#transport, this.name, this.payload, options);
   }
 
   /**

@@ -1,6 +1,7 @@
-import { encode } from './codec.js';
+import { encode, encodePayload } from './codec.js';
 import { QueengateError } from './errors.js';
 import { checkOptions, signalOf } from './options.js';
+import { target, type TypedQueue } from './transaction.js';
 import { type Call, type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 import { resource } from './write-order.js';
@@ -16,6 +17,12 @@ export interface ScheduleConfig {
   data: unknown;
   /** Default: an existing schedule keeps its state, and a new one runs. */
   paused?: boolean;
+}
+
+/** A `ScheduleConfig` that may have a `Queue` instead of a name. The queue's type and options then apply to `data`. */
+interface TypedScheduleConfig<T> extends Omit<ScheduleConfig, 'queue'> {
+  queue: string | TypedQueue<T>;
+  data: NoInfer<T>;
 }
 
 export interface Schedule {
@@ -50,11 +57,12 @@ export class Schedules {
   constructor(private readonly transport: Transport) {}
 
   /** Creates or replaces a schedule. Repeating it neither skips nor repeats a tick, so call it at every start. */
-  async put(name: string, config: ScheduleConfig & CallOptions): Promise<Schedule> {
+  async put<T>(name: string, config: TypedScheduleConfig<T> & CallOptions): Promise<Schedule> {
     checkOptions(config, 'queue', 'partition', 'cron', 'timezone', 'data', 'paused', 'signal');
-    const { queue, partition, cron, timezone, paused, data, signal } = config;
+    const { partition, cron, timezone, paused, data, signal } = config;
+    const { name: queue, payload } = target(config.queue);
     const fields = encode<Omit<wire.ScheduleConfig, 'payload'>>({ queue, partition, cron, timezone, paused });
-    const body = `${fields.slice(0, -1)},"payload":${encode(data)}}`;
+    const body = `${fields.slice(0, -1)},"payload":${encodePayload(data, payload)}}`;
     return this.#send({ method: 'PUT', ...change(name), body, signal });
   }
 

@@ -1,5 +1,5 @@
 import { parseExact } from './bigint.js';
-import { type Codec, decode, encode, fromBase64, type PayloadOptions } from './codec.js';
+import { decode, encodePayload, fromBase64, type PayloadOptions } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
 import { newTransactionId } from './id.js';
 import { type ItemOptions, TIMER_OPTIONS } from './item.js';
@@ -38,7 +38,7 @@ export function encodeTimer<T>(
   key: string,
   data: T,
   options: TimerOptions,
-  codec?: Codec<T>,
+  format?: PayloadOptions<T>,
   traced?: ItemOptions,
 ): Encoded {
   const timer: wire.TimerOperation = {
@@ -49,7 +49,7 @@ export function encodeTimer<T>(
     ...timerDue(options),
     txn: options.transactionId || newTransactionId(),
   };
-  return encodeTimerOperation(timer, encode(data, codec), options, traced);
+  return encodeTimerOperation(timer, encodePayload(data, format), options, traced);
 }
 
 function toTimer(timer: wire.Timer): Timer {
@@ -77,7 +77,7 @@ export class Timers<T> {
     checkOptions(options, ...TIMER_OPTIONS, 'signal');
     const span = this.transport.tracer()?.send(this.queue, [options]);
     const send = () => {
-      const { json, untraced } = encodeTimer(this.queue, key, data, options, this.payload.codec, span?.inject(options));
+      const { json, untraced } = encodeTimer(this.queue, key, data, options, this.payload, span?.inject(options));
       const { transport } = this;
       const { partition, signal } = options;
       const delayMs = delayOf(options);

@@ -36,7 +36,7 @@ function committed({ results = [] }: wire.TransactionResult): TransactionResult 
 }
 
 /** A `Queue<T>`. Importing that class would form a cycle, because its messages start transactions. */
-interface TypedQueue<T> {
+export interface TypedQueue<T> {
   readonly name: string;
   /** Carries `T` in the published declarations, which omit `payload`. */
   readonly timers: Timers<T>;
@@ -44,13 +44,12 @@ interface TypedQueue<T> {
   readonly payload: PayloadOptions<T>;
 }
 
-function target<T>(queue: string | TypedQueue<T>) {
-  return typeof queue === 'string'
-    ? { name: queue, codec: undefined }
-    : { name: queue.name, codec: queue.payload.codec };
+/** @internal */
+export function target<T>(queue: string | TypedQueue<T>): { name: string; payload: PayloadOptions<T> } {
+  return typeof queue === 'object' ? queue : { name: queue, payload: {} };
 }
 
-/** Pushes, key-value writes and timers that commit together or not at all. Pass a `Queue` to use its type and codec. */
+/** Pushes, key-value writes and timers that commit together or not at all. Pass a `Queue` to use its type and options. */
 export class Transaction {
   readonly #items: (EncodedItem & { generatedId: boolean })[] = [];
   readonly #kv: (Encoded & { op: wire.KVOperation['op'] })[] = [];
@@ -67,10 +66,10 @@ export class Transaction {
   }
 
   /** A duplicate `transactionId` rolls the transaction back. With a delay or `dedupUntil`, it is only `skipped`. */
-  push<T>(queue: string | TypedQueue<T>, data: T, options: PushOptions = {}): this {
+  push<T>(queue: string | TypedQueue<T>, data: NoInfer<T>, options: PushOptions = {}): this {
     checkOptions(options, ...PUSH_OPTIONS);
-    const { name, codec } = target(queue);
-    const item = encodeItem(name, data, options, codec, this.#trace(name, options));
+    const { name, payload } = target(queue);
+    const item = encodeItem(name, data, options, payload, this.#trace(name, options));
     if (item.delayed) this.#timers.push(item);
     else this.#items.push({ ...item, generatedId: !options.transactionId });
     this.#transactionIds.push(item.transactionId);
@@ -110,10 +109,10 @@ export class Transaction {
   }
 
   /** Schedules a timer, replacing a pending one with this key. */
-  schedule<T>(queue: string | TypedQueue<T>, key: string, data: T, options: TimerOptions): this {
+  schedule<T>(queue: string | TypedQueue<T>, key: string, data: NoInfer<T>, options: TimerOptions): this {
     checkOptions(options, ...TIMER_OPTIONS);
-    const { name, codec } = target(queue);
-    const timer = encodeTimer(name, key, data, options, codec, this.#trace(name, options));
+    const { name, payload } = target(queue);
+    const timer = encodeTimer(name, key, data, options, payload, this.#trace(name, options));
     this.#timers.push({ ...timer, resource: resource('timer', name, key) });
     return this;
   }

@@ -90,6 +90,58 @@ await describe('the SDK', { concurrency: true }, () => {
     assert.equal(moved + remaining, 1);
   });
 
+  void it('refuses a payload that parse refuses, on every way to push', async () => {
+    const cause = new Error('want a positive number');
+    const parse = (value: unknown) => {
+      if (typeof value !== 'number' || value <= 0) throw cause;
+      return value;
+    };
+    const queue = qg.queue(crypto.randomUUID(), { parse });
+    const batcher = queue.batcher();
+    const later = { delayMs: 3_600_000 };
+    const ways: ((data: number) => Promise<unknown>)[] = [
+      (data) => queue.push(data),
+      (data) => queue.push(data, later),
+      (data) => queue.pushMany([{ data: 1 }, { data }]),
+      (data) => batcher.add(data).then(() => batcher.flush()),
+      (data) => queue.timers.schedule('a', data, later),
+      (data) => qg.transaction((tx) => tx.push(queue, 1).push(queue, data)),
+      (data) => qg.transaction((tx) => tx.push(queue, data, later)),
+      (data) => qg.transaction((tx) => tx.schedule(queue, 'b', data, later)),
+      (data) => qg.schedules.put(queue.name, { queue, cron: '0 0 1 1 *', data, paused: true }),
+    ];
+    for (const push of ways) await assert.rejects(push(-1), { ...invalid, cause, message: /want a positive number/ });
+    assert.deepEqual([await queue.pop(), await queue.timers.get('a')], [[], null]);
+    for (const push of ways) await push(2);
+    assert.deepEqual(
+      (await queue.pop(waiting)).map(({ data }) => data),
+      [2, 1, 2, 2, 1, 2],
+    );
+    assert.equal((await qg.schedules.get(queue.name))?.queue, queue.name);
+  });
+
+  void it('gives parse the JSON form of a push, and sends the original', async () => {
+    const seen: unknown[] = [];
+    const parse = (value: unknown): object => {
+      seen.push(structuredClone(value));
+      return Object.assign(value as object, { added: true });
+    };
+    const original = { at: new Date(0), id: 2n ** 60n, absent: undefined };
+    const json = { at: '1970-01-01T00:00:00.000Z', id: 2n ** 60n };
+    const name = crypto.randomUUID();
+    await qg.queue(name, { parse }).push(original);
+    assert.ok(!('added' in original));
+    const codec = { encode: () => '"text"', decode: (text: string) => ({ text }) };
+    await qg.queue<object>(name, { codec, parse }).push({});
+    const asyncParse = (): unknown => Promise.reject(new Error('too late'));
+    await qg.queue(name, { parse: asyncParse }).push('async');
+    assert.deepEqual(seen, [json, { text: '"text"' }]);
+    assert.deepEqual(
+      (await qg.queue(name).pop(waiting)).map(({ data }) => data),
+      [json, 'text', 'async'],
+    );
+  });
+
   void it('commits under a lock only while it is held', async () => {
     const ns = crypto.randomUUID();
     const lock = await qg.lock(ns, { ttlMs: 600_000 });

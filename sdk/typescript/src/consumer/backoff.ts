@@ -1,5 +1,5 @@
 import { integer, MAX_DELAY_MS } from '../errors.js';
-import type { Message } from '../message.js';
+import type { ConsumedMessage } from '../message.js';
 import type { Context } from './context.js';
 
 function defaultBackoff(failures: number): number {
@@ -7,7 +7,11 @@ function defaultBackoff(failures: number): number {
 }
 
 /** Returns the delay before the retry of a failed message, or undefined to leave it to the queue. */
-export function retryDelayMs({ options, transport }: Context, message: Message, error: unknown): number | undefined {
+export function retryDelayMs(
+  { options, transport }: Context,
+  message: ConsumedMessage<unknown>,
+  error: unknown,
+): number | undefined {
   const { backoff } = options;
   if (backoff !== undefined && typeof backoff !== 'function') return backoff === false ? undefined : backoff;
   const failures = message.failures + 1;

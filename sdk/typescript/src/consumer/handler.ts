@@ -1,7 +1,7 @@
 import { type CancelTimer, now, startTimer } from '../clock.js';
 import { Later, Reject } from '../errors.js';
 import type { Nack } from '../lease.js';
-import { errorText, type Message } from '../message.js';
+import { type ConsumedMessage, errorText, type Message } from '../message.js';
 import { onAbort } from '../time.js';
 import { retryDelayMs } from './backoff.js';
 import type { Context } from './context.js';
@@ -19,9 +19,9 @@ function isGenerator(value: unknown): boolean {
 
 /** Calls the application's handler for one worker, and turns its failure into a nack. */
 export class HandlerRunner<T> {
-  #running: { message: Message<T>; since: number; abandon(text: string): void } | undefined;
+  #running: { message: ConsumedMessage<T>; since: number; abandon(text: string): void } | undefined;
   /** The message of the latest handler, until that has ended. */
-  #unfinished: Message<T> | undefined;
+  #unfinished: ConsumedMessage<T> | undefined;
   /** One timer serves all calls, because a timer costs more than a short handler. */
   #cancelWarning: CancelTimer | undefined;
 
@@ -48,7 +48,7 @@ export class HandlerRunner<T> {
    * Waits for the handler, but not beyond its timeout or the stop timeout. Returns how to report the message, unless it
    * is completed or its lease is lost.
    */
-  async run(message: Message<T>, renewal: Renewal): Promise<Nack | undefined> {
+  async run(message: ConsumedMessage<T>, renewal: Renewal): Promise<Nack | undefined> {
     const { transport, options } = this.context;
     const { timeoutMs } = options;
     const span = transport.tracer()?.process(message, options.group);
@@ -81,7 +81,7 @@ export class HandlerRunner<T> {
     return renewal.lost ? undefined : this.#toNack(message, failure);
   }
 
-  async #call(message: Message<T>): Promise<void> {
+  async #call(message: ConsumedMessage<T>): Promise<void> {
     this.#unfinished = message;
     try {
       Reflect.get(message, 'data'); // throws a Reject if the payload did not decode
@@ -106,7 +106,7 @@ export class HandlerRunner<T> {
     if (slow) this.context.transport.warn(`handler is still running after ${seconds} s on ${this.#name(message)}`);
   }
 
-  async #toNack(message: Message<T>, error: unknown): Promise<Nack | undefined> {
+  async #toNack(message: ConsumedMessage<T>, error: unknown): Promise<Nack | undefined> {
     const { transport, shutdown, options } = this.context;
     const { lease, index } = message.delivery;
     const name = this.#name(message);
@@ -131,7 +131,7 @@ export class HandlerRunner<T> {
     return { status: 'failed', error: errorText(error, options.includeStack), delayMs };
   }
 
-  #name(message: Message<T>): string {
+  #name(message: ConsumedMessage<T>): string {
     return `message ${message.transactionId} of ${this.context.queue}`;
   }
 }

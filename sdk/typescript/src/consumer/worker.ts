@@ -1,7 +1,7 @@
 import { now } from '../clock.js';
 import type { PayloadOptions } from '../codec.js';
 import type { Lease, Nack } from '../lease.js';
-import { Message } from '../message.js';
+import { ConsumedMessage } from '../message.js';
 import type { BacklogWatch } from './backlog.js';
 import type { Context } from './context.js';
 import { pauseAfterBlock, urgent } from './event-loop.js';
@@ -95,7 +95,7 @@ export class Worker<T> {
       const skip: boolean = overdue || lease.ended || shutdown.hasBegun() || renewal.lost;
       const nack: Nack | undefined = skip
         ? { status: 'retry' }
-        : await this.runner.run(new Message({ lease, index, payload: this.parts.payload }), renewal);
+        : await this.runner.run(new ConsumedMessage({ lease, index, payload: this.parts.payload }), renewal);
       if (renewal.lost) break;
       if (nack) {
         if (skip || nack.holdPartition || shutdown.hasBegun() || !lease.mayDefer) return nack;
