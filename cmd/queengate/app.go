@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/sdkfiles"
 )
 
 // command is one subcommand. It parses its own arguments, so that each has its own flags and help.
@@ -22,6 +23,7 @@ type command struct {
 func commands() []command {
 	return []command{
 		{"up", "run everything on this machine, with a private PostgreSQL and a demo tenant", runUp},
+		{"test-server", "run a temporary server for the test helpers of the SDKs", runTestServer},
 		{"gateway", "run a gateway", runGateway},
 		{"broker", "run a broker", runBroker},
 		{"migrate", "upgrade the database schemas to this version", runMigrate},
@@ -124,6 +126,7 @@ func (in *invocation) load(extra func(*flag.FlagSet)) (*config.Config, error) {
 	c, set := config.New()
 	if in.command == "up" {
 		c.Gateway.DrainDelay = 0 // clients have no other gateway to go to
+		c.Gateway.OfferServer = sdkfiles.Built()
 	}
 	req, err := set.Load(in.command, in.args, in.environ, in.stderr, extra)
 	if errors.Is(err, flag.ErrHelp) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/sdkfiles"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
@@ -16,6 +17,18 @@ import (
 // remoteDSN names a server of this machine by an address that does not count as loopback.
 func remoteDSN(server *pgtest.Server) string {
 	return fmt.Sprintf("postgres://postgres:hunter2@0.0.0.0:%d/postgres", server.Port)
+}
+
+func folderWithCellKey(t *testing.T) *datadir.Dir {
+	keys, err := datadir.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { keys.Close() })
+	if _, err := keys.EnsureCellKey(); err != nil {
+		t.Fatal(err)
+	}
+	return keys
 }
 
 func TestCheckConfigNamesEveryLineToChange(t *testing.T) {
@@ -55,14 +68,7 @@ func TestNoCommandLogsInToAnUnverifiedDatabase(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
-	keys, err := datadir.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer keys.Close()
-	if _, err := keys.EnsureCellKey(); err != nil {
-		t.Fatal(err)
-	}
+	keys := folderWithCellKey(t)
 	dsn := remoteDSN(server)
 	own := []string{"QUEENGATE_POSTGRES_DSN=" + dsn}
 	queen := []string{"PG_HOST=0.0.0.0", fmt.Sprint("PG_PORT=", server.Port)}
@@ -81,6 +87,29 @@ func TestNoCommandLogsInToAnUnverifiedDatabase(t *testing.T) {
 			if status == 0 || !strings.Contains(out.String(), "refuses TLS") {
 				t.Errorf("%s: got status %d and %q, want a refusal", command, status, &out)
 			}
+		}
+	}
+}
+
+func TestOnlyUpOffersTheServerByDefault(t *testing.T) {
+	t.Parallel()
+	keys := folderWithCellKey(t)
+	for _, c := range []struct {
+		command, setting string
+		want             bool
+	}{
+		{"up", "QUEENGATE_DATA=data", sdkfiles.Built()},
+		{"up", "QUEENGATE_GATEWAY_OFFER_SERVER=false", false},
+		{"gateway", "QUEENGATE_DATA=data", false},
+	} {
+		environ := []string{c.setting, "QUEENGATE_POSTGRES_DSN=host=/tmp", "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + keys.Path("keys", "cell.key")}
+		in := &invocation{command: c.command, environ: environ, stderr: io.Discard}
+		settings, err := in.load(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if settings.Gateway.OfferServer != c.want {
+			t.Errorf("%s with %s: want offer_server = %v", c.command, c.setting, c.want)
 		}
 	}
 }

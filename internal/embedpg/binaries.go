@@ -77,7 +77,8 @@ func choose(found []Binaries, major int) (Binaries, error) {
 			"(Debian and Ubuntu: apt-get install postgresql-%[1]d), or move the cluster to another version with pg_upgrade", major, strings.Join(have, ", "))
 	}
 	return Binaries{}, fmt.Errorf("PostgreSQL %d or newer is needed, with initdb (found: %s): install it (Debian and Ubuntu: apt-get install "+
-		"postgresql; Fedora: dnf install postgresql-server; Alpine: apk add postgresql; macOS: brew install postgresql@17), or name a running one with --postgres",
+		"postgresql; Fedora: dnf install postgresql-server; Alpine: apk add postgresql; macOS: brew install postgresql@17), "+
+		"or set QUEENGATE_POSTGRES_DSN to the address of a running one",
 		oldest, strings.Join(have, ", "))
 }
 

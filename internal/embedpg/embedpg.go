@@ -5,6 +5,8 @@
 // process, of PostgreSQL, or of both recovers by itself (on Linux); started by root, PostgreSQL runs as an unprivileged user. The
 // caller holds the data folder (package datadir), which is what makes it safe to end an orphan found on the cluster.
 //
+// Only a server from StartTemporary makes no promise about its data.
+//
 // It does not upgrade a cluster from one major version to the next and never touches an outside PostgreSQL.
 package embedpg
 
@@ -25,9 +27,11 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
+// Database is the name of the product's database.
+const Database = "queengate"
+
 const (
 	superuser = "queengate" // the one role; the socket's folder is open to its owner only
-	database  = "queengate"
 
 	startBudget = 5 * time.Minute  // crash recovery of a large WAL takes its time; a dead server ends the wait at once
 	stopBudget  = 20 * time.Second // of a fast shutdown with its checkpoint, before an immediate one
@@ -46,6 +50,8 @@ type Server struct {
 	socket  string // the folder of the socket
 	short   string // a path to cluster that PostgreSQL can use
 	proc    *process
+
+	temporary bool // nothing is synced to disk
 }
 
 // New returns a server whose cluster lies in dir. It does no I/O.
@@ -107,7 +113,7 @@ func (s *Server) launch(ctx context.Context) error {
 
 // DSN returns the address of the product's database as a URL that pgx, libpq and psql understand. It is stable over
 // restarts and usable by the user who started the server (and by root). Valid after Start.
-func (s *Server) DSN() string { return s.dsn(database) }
+func (s *Server) DSN() string { return s.dsn(Database) }
 
 func (s *Server) dsn(name string) string {
 	u := url.URL{Scheme: "postgres", User: url.User(superuser), Path: "/" + name, RawQuery: url.Values{"host": {s.socket}}.Encode()}
@@ -219,8 +225,10 @@ func (s *Server) create(ctx context.Context) error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("initdb: %w\n%s", err, tail(out))
 	}
-	if err := s.syncCluster(ctx, short); err != nil {
-		return fmt.Errorf("create the database: %w", err)
+	if !s.temporary {
+		if err := s.syncCluster(ctx, short); err != nil {
+			return fmt.Errorf("create the database: %w", err)
+		}
 	}
 	if err := os.Rename(building, s.cluster); err != nil {
 		return fmt.Errorf("create the database: %w", err)
@@ -258,7 +266,7 @@ func (s *Server) awaitReady(ctx context.Context) error {
 }
 
 func ensureDatabase(ctx context.Context, conn *pgx.Conn) error {
-	_, err := conn.Exec(ctx, "CREATE DATABASE "+database)
+	_, err := conn.Exec(ctx, "CREATE DATABASE "+Database)
 	var pe *pgconn.PgError
 	if errors.As(err, &pe) && pe.Code == "42P04" { // exists
 		return nil

@@ -42,6 +42,9 @@ func (s *Server) arguments() []string {
 	} {
 		args = append(args, "-c", kv[0]+"="+kv[1])
 	}
+	if s.temporary { // the last value of a setting applies
+		args = append(args, "-c", "fsync=off", "-c", "full_page_writes=off")
+	}
 	return args
 }
 

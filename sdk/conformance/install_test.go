@@ -5,7 +5,6 @@ package conformance
 import (
 	"encoding/json"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -15,7 +14,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 	"github.com/queengate/queengate/internal/testkit/zsh"
-	"github.com/queengate/queengate/migrations"
 )
 
 const (
@@ -52,18 +50,19 @@ func shellLine(t *testing.T, part string, pages ...string) (line string) {
 	return line
 }
 
-// TestInstallAndTestAnApplication installs the SDKs and the server in an empty project, stops the gateway, and runs the
-// guide to testing there.
+// TestInstallAndTestAnApplication installs the SDKs in an empty project, and runs the guide to testing there. After the first
+// run, the gateway is stopped.
 func TestInstallAndTestAnApplication(t *testing.T) {
 	t.Parallel()
 	root, err := sdkdriver.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := newServer(t, "QUEENGATE_GATEWAY_OFFER_SERVER=true")
+	server := newServer(t)
 	app := project{dir: t.TempDir(), url: server.url}
 	// The virtual environment takes pip, pytest and aiohttp from the system, and Go takes modules from its cache.
-	const prelude = `export PATH=$PWD/venv/bin:$PATH PIP_NO_INDEX=1 npm_config_offline=true GOPROXY=off GOSUMDB=off no_proxy='*'
+	const prelude = `export XDG_CACHE_HOME=$PWD/cache GOCACHE=$(go env GOCACHE)
+		export PATH=$PWD/venv/bin:$PATH PIP_NO_INDEX=1 npm_config_offline=true GOPROXY=off GOSUMDB=off no_proxy='*'
 		pip() { python3 -m pip "$@"; };`
 	shell := func(t *testing.T, script, dsn string) {
 		t.Helper()
@@ -74,15 +73,23 @@ func TestInstallAndTestAnApplication(t *testing.T) {
 		return zsh.Paste(t, app.dir, append(os.Environ(), "URL="+app.url), prelude+text)
 	}
 	app.run(t, "env", "PYTHON_MODULES=pip pytest", root+"/scripts/python.sh", "-m", "venv", "--system-site-packages", "--without-pip", "venv")
-	if out := paste(shellLine(t, "serverSha256", testingGuide) + "mv queengate venv/bin"); !strings.Contains(out, "queengate: OK") {
+	if out := paste(shellLine(t, "serverSha256", testingGuide) + "mkdir bin; mv queengate bin"); !strings.Contains(out, "queengate: OK") {
 		t.Errorf("the server's checksum was not verified:\n%s", out)
 	}
 	paste(shellLine(t, "jq -r .python", installGuide, "../../docs/guides/python.md", "../python/README.md"))
 	paste("echo {} > package.json;" + shellLine(t, "jq -r .npm", installGuide, "../../docs/guides/typescript.md", "../typescript/README.md"))
 	paste(shellLine(t, "install.sh", installGuide, "../../docs/guides/go-client.md"))
+
+	for _, block := range namedBlock.FindAllStringSubmatch(readText(t, testingGuide), -1) {
+		saveFile(t, app.dir, block[1], block[2])
+	}
+	buildQueenctl(t, app.dir+"/venv/bin") // the gateway of the tests has none beside it
+	tools := root + "/sdk/typescript/node_modules"
+	app.run(t, "sh", "-c", `"$0/.bin/tsc" --strict --module nodenext --skipLibCheck --typeRoots "$0/@types" --types node *.test.mts`, tools)
+	t.Run("node --test downloads the server", func(t *testing.T) { shell(t, "node --test *.test.mjs # prints: pass 2", "") })
 	server.stop()
 	t.Run("npm ci in a clone", func(t *testing.T) {
-		shell(t, `printf '%s\n' '*.tgz' node_modules venv > .gitignore
+		shell(t, `printf '%s\n' '*.tgz' node_modules venv bin cache > .gitignore
 			git init -q; git add -A; git -c user.name=test -c user.email=test@example.com commit -qm app --no-gpg-sign
 			git clone -q . clone; cd clone; npm ci --cache empty-cache; ls node_modules/queengate/LICENSE`, "")
 	})
@@ -106,16 +113,8 @@ func TestInstallAndTestAnApplication(t *testing.T) {
 		}
 	}
 
-	for _, block := range namedBlock.FindAllStringSubmatch(readText(t, testingGuide), -1) {
-		if err := os.WriteFile(filepath.Join(app.dir, block[1]), []byte(block[2]), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, runner := range []string{"pytest", "node --test", "go test"} {
-		t.Run(runner, func(t *testing.T) {
-			shell(t, shellLine(t, runner, testingGuide), pgtest.DSN(t, migrations.Broker, migrations.Gateway))
-		})
-	}
+	t.Run("pytest", func(t *testing.T) { shell(t, "python3 -m pytest test_*.py # prints: 2 passed", pgtest.DSN(t)) })
+	t.Run("go test", func(t *testing.T) { shell(t, "go test # prints: PASS", "") })
 }
 
 // vendoredProject installs the Go SDK in a module or workspace that vendors a library. "go list" fails like a build if the

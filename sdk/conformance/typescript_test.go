@@ -46,7 +46,7 @@ func TestTypeScript(t *testing.T) {
 	t.Run("own tests", func(t *testing.T) {
 		source.run(t, "node", "--test", "dist/test/sdk.test.js", "dist/test/sharing.test.js", "dist/test/wire.test.js",
 			"dist/test/transport.test.js", "dist/test/imports.test.js", "dist/test/codec.test.js", "dist/test/token.test.js",
-			"dist/test/prefetch.test.js")
+			"dist/test/prefetch.test.js", "dist/test/test-message.test.js")
 	})
 
 	for _, library := range []string{"sinon", "node"} {
@@ -61,6 +61,7 @@ func TestTypeScript(t *testing.T) {
 	// The examples are compiled against the packed file, outside the checkout.
 	app := project{t.TempDir(), server.url, server.key}
 	files := map[string]string{"package.json": `{"type": "module"}`}
+	files["types.ts"] = strings.Replace(readText(t, "../typescript/test/types.ts"), "../src/index.js", "queengate", 1)
 	addExamples(t, files, "../typescript/README.md", "readme.ts")
 	addExamples(t, files, "../../docs/guides/typescript.md", "rest.ts")
 	for name, text := range files {
@@ -73,7 +74,7 @@ func TestTypeScript(t *testing.T) {
 		t.Error(err)
 	}
 	app.run(t, source.dir+"/node_modules/.bin/tsc", "--strict", "--module", "nodenext", "--rewriteRelativeImportExtensions", "--skipLibCheck",
-		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "app.ts")
+		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "app.ts", "types.ts")
 
 	// With two copies of the package, a consumer would not recognise the other's Reject.
 	t.Run("require and import", func(t *testing.T) {

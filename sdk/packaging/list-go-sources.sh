@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes go-sources.txt, from which gosdk.mjs builds the Go source archive and make knows when to build it again.
-# It has a line for each file of the Go SDK, queenctl and their imports, and a line PATH@VERSION for each module that they need.
+# It has a line for each file of the Go SDK, its test helpers, queenctl and their imports, and a line PATH@VERSION for each module that they need.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -12,7 +12,7 @@ template='{{with .Module}}{{if .Main}}
 
 sources=$(
 	for os in linux darwin windows; do
-		GOOS=$os GOARCH=arm64 go list -buildvcs=false -deps -f "$template" ./client/... ./cmd/queenctl || exit
+		GOOS=$os GOARCH=arm64 go list -buildvcs=false -deps -f "$template" ./client/... ./engine/enginetest ./cmd/queenctl || exit
 	done
 )
 sed -e 's|^github.com/queengate/queengate/||' -e '/_test\.go$/d' -e '/^$/d' <<<"$sources" | LC_ALL=C sort -u >sdk/packaging/go-sources.txt

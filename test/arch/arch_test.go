@@ -216,6 +216,11 @@ var mayImport = map[string][]string{
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
 
+	// Helpers for the tests of applications.
+	"client/clienttest": {"client", "wire"},
+	"engine/enginetest": {"client", "engine", "internal/temppg"},
+	"internal/temppg":   {"internal/datadir", "internal/embedpg", "internal/pg", "migrations"},
+
 	// It prints the OpenAPI documents for the manual's build.
 	"proxy/control/internal/printopenapi": {"proxy/control", "wire"},
 
@@ -441,7 +446,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
 		"broker/internal/copyguard", "broker/internal/dedupindex", "internal/controlplane/presence", "internal/controlplane/rehearsal",
-		"internal/controlplane/secrets",
+		"internal/controlplane/secrets", "internal/temppg",
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/controlplane/bootstrap", "test/bench", "test/e2e", "migrations",
 		"test/pictures",
 		"broker/store", "broker/internal/browse", "broker/internal/changefeed", "broker/internal/timers", "broker/internal/manage", "broker/internal/jobactions", "broker/internal/kafka", "plans", "tls", "internal/controlplane/certstore", "internal/controlplane/mail", "internal/controlplane/monitor", "internal/controlplane/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",

@@ -16,7 +16,17 @@ import (
 )
 
 // publicPackages are the packages that the manual tells applications to import.
-var publicPackages = []string{module + "/client", module + "/client/control", module + "/engine"}
+var publicPackages = []string{"client", "client/clienttest", "client/control", "engine", "engine/enginetest"}
+
+// publicPackagesOf returns the import paths of those that a source tree has.
+func publicPackagesOf(tree string) (paths []string) {
+	for _, folder := range publicPackages {
+		if _, err := os.Stat(filepath.Join(tree, folder)); err == nil {
+			paths = append(paths, module+"/"+folder)
+		}
+	}
+	return paths
+}
 
 var wireName = regexp.MustCompile(`\bwire\.([A-Z]\w*)`)
 
@@ -29,7 +39,7 @@ func publicAPI(t *testing.T, tree string) goAPI {
 	t.Helper()
 	load := packageLoader(t, tree)
 	api := goAPI{}
-	for _, path := range publicPackages {
+	for _, path := range publicPackagesOf(tree) {
 		scope := load(path).Scope()
 		for _, name := range scope.Names() {
 			api.add(scope.Lookup(name))
@@ -68,7 +78,7 @@ func userManual(t *testing.T, tree string) string {
 func packageLoader(t *testing.T, tree string) func(path string) *types.Package {
 	t.Helper()
 	args := []string{"list", "-buildvcs=false", "-deps", "-export", "-f", "{{.ImportPath}} {{.Export}}"}
-	cmd := exec.Command("go", append(args, publicPackages...)...)
+	cmd := exec.Command("go", append(args, publicPackagesOf(tree)...)...)
 	cmd.Dir, cmd.Stderr = tree, t.Output()
 	out, err := cmd.Output()
 	if err != nil {

@@ -19,7 +19,7 @@ go mod edit -replace "$module=$sdk"
 
 # Loading each package by name records its module in go.mod and go.sum. "go mod tidy" would record nothing until the
 # project imports the SDK, and "go get" would look for the SDK on the public module proxy.
-packages=$(go list -mod=mod -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "$module/client" "$module/client/control")
+packages=$(go list -mod=mod -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "$module/client" "$module/client/control" "$module/client/clienttest" "$module/engine/enginetest")
 go list -mod=mod $packages >/dev/null
 
 # Go refuses to build while a vendor folder disagrees with go.mod. A folder without modules.txt belongs to another tool.
