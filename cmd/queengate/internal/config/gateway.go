@@ -55,8 +55,8 @@ func (c *Gateway) declare(s *conf.Set) {
 	s.Duration(&c.LongPollMax, "long_poll_max", "Longest time that a long poll may wait.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
 	s.Bool(&c.Metering, "metering", "Count usage for reports and billing. Monthly quotas are enforced either way.")
 	s.Bool(&c.Multiplex, "multiplex", "Send small pushes and acks over one connection per broker. Turn it off if a broker's address is a TCP load balancer, which would send them all to one broker.")
-	s.Bool(&c.OfferServer, "offer_server", "Offer this program at /sdk/, so that tenants can run a private server in their tests. The download needs no key. "+
-		"For `up`, the default is true.")
+	s.Bool(&c.OfferServer, "offer_server", "Offer this program at /sdk/, so that tenants can run a private server in their tests. "+
+		"The download needs no key. For `up`, the default is true.")
 	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves cached clusters, plans and keys while the control database is unavailable, also across restarts. Afterwards it refuses all requests.", time.Minute, plans.DefaultMaxAge)
 	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice and clients reconnect elsewhere. For `up`, the default is 0s.", 0, 5*time.Minute)
 	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))
