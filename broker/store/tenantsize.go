@@ -25,3 +25,13 @@ func (s *Store) TenantHasRows(ctx context.Context, tenant uuid.UUID, n int64) (h
 	err = s.queryRow(ctx, op, tenantHasRows, tenant, n).Scan(&has)
 	return has, pg.Error(op, err)
 }
+
+// No lock. Index: queues (tenant_id, name).
+var queueSetVersion = statement(`SELECT concat_ws(' ', count(*), max(q.id)) FROM queen.queues q WHERE q.tenant_id = $1`)
+
+// QueueSetVersion returns a text that changes when the tenant gains or loses a queue. It reads no partition.
+func (s *Store) QueueSetVersion(ctx context.Context, tenant uuid.UUID) (version string, err error) {
+	const op = "read the version of the queues"
+	err = s.queryRow(ctx, op, queueSetVersion, tenant).Scan(&version)
+	return version, pg.Error(op, err)
+}

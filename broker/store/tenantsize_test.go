@@ -1,3 +1,3 @@
 package store
 
-func init() { readers = append(readers, "TenantHasRows") }
+func init() { readers = append(readers, "TenantHasRows", "QueueSetVersion") }

@@ -1,5 +1,6 @@
 // Package statcache reuses the responses of statistics routes whose cost grows with a tenant's partitions and cursors.
-// Only slow responses of large tenants are kept, so everybody else reads their own writes.
+// Only slow responses of large tenants are kept, so everybody else reads their own writes. current.go has the requests that an
+// older response does not satisfy.
 package statcache
 
 import (
@@ -46,9 +47,10 @@ var Routes = map[wire.Op]bool{
 	wire.OpStatusQueues: true, wire.OpStatusQueue: true, wire.OpPartitionLiveness: true, wire.OpClusterMetrics: true,
 }
 
-// Store is the part of *store.Store that tells large tenants from small ones.
+// Store is the part of *store.Store that this package uses.
 type Store interface {
 	TenantHasRows(ctx context.Context, tenant uuid.UUID, n int64) (bool, error)
+	QueueSetVersion(ctx context.Context, tenant uuid.UUID) (string, error)
 }
 
 // Cache holds the responses of one broker. It is safe for concurrent use.
@@ -71,6 +73,14 @@ type computation struct {
 	outdated bool // Forget was called meanwhile, so the response may lack that change
 }
 
+// request is a call of a statistics route.
+type request struct {
+	*httpapi.Exchange
+	handle httpapi.Handler
+	uri    string // the key of its entry
+	queues string // see queueSetVersion
+}
+
 // entry is the response for one request URI.
 type entry struct {
 	body        []byte
@@ -79,6 +89,8 @@ type entry struct {
 	took        time.Duration
 	refresh     time.Time // from when a request computes it again
 	expiry      *time.Timer
+	queues      string        // the version of the tenant's queues before its computation
+	computing   chan struct{} // the lock of serveCurrent, which passes from an entry to its replacement
 }
 
 // New returns an empty cache.
@@ -104,32 +116,38 @@ func (c *Cache) Run(ctx context.Context) error {
 }
 
 // Serve responds with a kept response, or else runs handle in the request's turn and keeps what it responds.
-func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) error {
-	tenant, uri := x.Caller.Tenant, string(x.Ctx.RequestURI())
+func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) (err error) {
+	r := request{Exchange: x, handle: handle, uri: string(x.Ctx.RequestURI())}
 	if x.Caller.WithholdPayloads { // its responses have no error texts
-		uri = "withheld " + uri
+		r.uri = "withheld " + r.uri
 	}
-	old, use := c.lookup(tenant, uri, nil)
+	if r.queues, err = c.queueSetVersion(x); err != nil {
+		return err
+	}
+	if e := c.kept(r); e != nil && !r.accepts(e) {
+		return c.serveCurrent(r, e.computing)
+	}
+	old, use := c.lookup(r, nil)
 	if !use && old != nil && old.took >= backgroundResponse {
-		use = c.startRefresh(x, handle, uri, old)
+		use = c.startRefresh(r, old)
 	}
 	if !use {
 		if err := x.TakeTurn(); err != nil {
 			return err
 		}
 		defer x.EndTurn()
-		old, use = c.lookup(tenant, uri, old) // an equal request may have run meanwhile
+		old, use = c.lookup(r, old) // an equal request may have run meanwhile
 	}
 	if use {
 		reply(x, old)
 		return nil
 	}
-	return c.renew(x, handle, uri, old)
+	return c.renew(r, old)
 }
 
-// renew runs handle, and replaces old with its response. It only drops old if that response is not worth keeping.
-func (c *Cache) renew(x *httpapi.Exchange, handle httpapi.Handler, uri string, old *entry) (err error) {
-	work := &computation{tenant: x.Caller.Tenant}
+// renew computes the response, and replaces old with it. It only drops old if that response is not worth keeping.
+func (c *Cache) renew(r request, old *entry) (err error) {
+	work := &computation{tenant: r.Caller.Tenant}
 	c.mu.Lock()
 	c.computations[work] = struct{}{}
 	c.mu.Unlock()
@@ -138,56 +156,57 @@ func (c *Cache) renew(x *httpapi.Exchange, handle httpapi.Handler, uri string, o
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.computations, work)
-		if !work.outdated && (e != nil || c.tenants[work.tenant][uri] == old) {
-			c.replaceLocked(work.tenant, uri, e)
+		if !work.outdated && (e != nil || c.tenants[work.tenant][r.uri] == old) {
+			c.replaceLocked(work.tenant, r.uri, e)
 		}
 	}()
-	e, err = c.compute(x, handle)
+	e, err = c.compute(r)
 	return err
 }
 
 // startRefresh replaces old in the background, and reports whether it could start to.
-func (c *Cache) startRefresh(request *httpapi.Exchange, handle httpapi.Handler, uri string, old *entry) bool {
+func (c *Cache) startRefresh(r request, old *entry) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.running == nil {
 		return false
 	}
 	running := c.running
-	x := request.CopyForBackground(running)
+	r.Exchange = r.CopyForBackground(running)
 	c.refreshes.Go(func() {
-		defer x.DiscardResponse()
-		err := c.renewInBackground(x, handle, uri, old)
+		defer r.DiscardResponse()
+		err := c.renewInBackground(r, old)
 		if err == nil {
 			return
 		}
-		c.remove(x.Caller.Tenant, uri, old)
+		c.remove(r.Caller.Tenant, r.uri, old)
 		if running.Err() == nil {
-			c.log.Warn("cannot refresh statistics; the next request will compute them", "request_id", x.RequestID, "err", err)
+			c.log.Warn("cannot refresh statistics; the next request will compute them", "request_id", r.RequestID, "err", err)
 		}
 	})
 	return true
 }
 
 // renewInBackground is renew without a request that has a turn or recovers from a panic.
-func (c *Cache) renewInBackground(x *httpapi.Exchange, handle httpapi.Handler, uri string, old *entry) (err error) {
+func (c *Cache) renewInBackground(r request, old *entry) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	if err := x.TakeTurn(); err != nil {
+	if err := r.TakeTurn(); err != nil {
 		return err
 	}
-	defer x.EndTurn()
-	return c.renew(x, handle, uri, old)
+	defer r.EndTurn()
+	return c.renew(r, old)
 }
 
-// compute runs handle and returns its response if that is worth keeping.
-func (c *Cache) compute(x *httpapi.Exchange, handle httpapi.Handler) (*entry, error) {
+// compute runs the handler and returns its response if that is worth keeping.
+func (c *Cache) compute(r request) (*entry, error) {
+	x := r.Exchange
 	x.SlowReads = true
 	begin := time.Now()
-	err := handle(x)
+	err := r.handle(x)
 	took := time.Since(begin)
 	if err != nil || took < slowResponse || x.Ctx.Response.StatusCode() != fasthttp.StatusOK || x.ResponseSize() > maxBytes || !c.large(x) {
 		return nil, err
@@ -196,7 +215,7 @@ func (c *Cache) compute(x *httpapi.Exchange, handle httpapi.Handler) (*entry, er
 	if err != nil {
 		return nil, err
 	}
-	return &entry{body: body, contentType: string(x.Ctx.Response.Header.ContentType()), at: begin, took: took}, nil
+	return &entry{body: body, contentType: string(x.Ctx.Response.Header.ContentType()), at: begin, took: took, queues: r.queues}, nil
 }
 
 // Forget drops a tenant's responses, after a change that its administrator expects to see.
@@ -225,10 +244,14 @@ func (c *Cache) large(x *httpapi.Exchange) bool {
 
 // lookup returns the entry for a request and whether to use it. The first request that finds it due must replace it, and
 // passes it as mine when it looks again; the others use it meanwhile.
-func (c *Cache) lookup(tenant uuid.UUID, uri string, mine *entry) (e *entry, use bool) {
+func (c *Cache) lookup(r request, mine *entry) (e *entry, use bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e = c.tenants[tenant][uri]; e == nil || e == mine {
+	e = c.tenants[r.Caller.Tenant][r.uri]
+	if e == nil || !r.accepts(e) {
+		return nil, false
+	}
+	if e == mine {
 		return e, false
 	}
 	if now := time.Now(); now.After(e.refresh) {
@@ -240,9 +263,14 @@ func (c *Cache) lookup(tenant uuid.UUID, uri string, mine *entry) (e *entry, use
 
 // replaceLocked drops the entry of a request, and keeps e instead unless it is nil.
 func (c *Cache) replaceLocked(tenant uuid.UUID, uri string, e *entry) {
+	old := c.tenants[tenant][uri]
 	c.removeLocked(tenant, uri)
 	if e == nil || !c.budget.Hold(tenant, e.size(uri)) {
 		return
+	}
+	e.computing = make(chan struct{}, 1)
+	if old != nil {
+		e.computing = old.computing
 	}
 	if c.tenants[tenant] == nil {
 		c.tenants[tenant] = map[string]*entry{}
@@ -279,14 +307,16 @@ func (e *entry) size(uri string) int64 { return int64(len(uri) + len(e.body)) }
 // freshEnd ends the responses that also state their age in the body.
 const freshEnd = `"statsAge":0}`
 
-// reply sends a kept response with its age in seconds, rounded up.
+// reply sends a kept response. One that is older than the request states its age in seconds, rounded up.
 func reply(x *httpapi.Exchange, e *entry) {
-	age := strconv.Itoa(int(time.Since(e.at)/time.Second) + 1)
 	body := e.body
-	if front, ok := bytes.CutSuffix(body, []byte(freshEnd)); ok {
-		body = slices.Concat(front, []byte(`"statsAge":`+age+`}`))
+	if e.at.Before(x.Begin) {
+		age := strconv.Itoa(int(time.Since(e.at)/time.Second) + 1)
+		if front, ok := bytes.CutSuffix(body, []byte(freshEnd)); ok {
+			body = slices.Concat(front, []byte(`"statsAge":`+age+`}`))
+		}
+		x.Ctx.Response.Header.Set(fasthttp.HeaderAge, age)
 	}
 	x.Ctx.Response.Header.SetContentType(e.contentType)
-	x.Ctx.Response.Header.Set(fasthttp.HeaderAge, age)
 	x.Ctx.Response.SetBodyRaw(body)
 }

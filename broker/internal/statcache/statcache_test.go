@@ -18,7 +18,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-type largeTenants struct{}
+type largeTenants struct{ queues *atomic.Int64 }
+
+func (l largeTenants) QueueSetVersion(context.Context, uuid.UUID) (string, error) {
+	return fmt.Sprint(l.queues.Load()), nil
+}
 
 func (largeTenants) TenantHasRows(context.Context, uuid.UUID, int64) (bool, error) { return true, nil }
 
