@@ -91,8 +91,6 @@ func TestKnownMistakesAreRefused(t *testing.T) {
 		{popOf + "partition=a", "in the path"},
 		{popOf + "leaseSeconds=-1", "must not be negative"},
 		{popOf + "consumerGroup=g&subscriptionMode=latest", "subscriptionMode must be all or new"},
-		{popOf + "subscriptionMode=new", "need a consumerGroup"},
-		{popOf + "subscriptionFrom=now", "need a consumerGroup"},
 		{popOf + ` {"consumerGroup":"g"}`, "a pop takes no body"},
 
 		{queueSeek, "Must specify toEnd=true or a timestamp"},

@@ -42,18 +42,14 @@ func ParsePopQuery(query []byte) (PopQuery, error) {
 // OnlyPrefetches reports whether the pop states that it has no free worker.
 func (q *PopQuery) OnlyPrefetches() bool { return q.Leases == 0 && q.Prefetch > 0 }
 
-// checkStart refuses a start that would be ignored, so that the whole backlog would run.
+// checkStart refuses an unknown subscriptionMode, which would run the whole backlog.
 func (q *PopQuery) checkStart() error {
-	skips := q.SubscriptionFrom != ""
-	if mode := q.SubscriptionMode; !skips && mode != "" && mode != "all" {
-		mode = foldMode(mode)
-		skips = slices.Contains(newOnlyModes, mode)
-		if !skips && !slices.Contains(backlogModes, mode) {
-			return Errorf(InvalidRequest, "subscriptionMode must be all or new; to start at a time, send subscriptionFrom")
-		}
+	if q.SubscriptionFrom != "" || slices.Contains(backlogModes, q.SubscriptionMode) {
+		return nil
 	}
-	if skips && q.Group == QueueModeGroup {
-		return Errorf(InvalidRequest, "subscriptionMode=new and subscriptionFrom need a consumerGroup; the default group reads the whole backlog")
+	mode := foldMode(q.SubscriptionMode)
+	if !slices.Contains(newOnlyModes, mode) && !slices.Contains(backlogModes, mode) {
+		return Errorf(InvalidRequest, "subscriptionMode must be all or new; to start at a time, send subscriptionFrom")
 	}
 	return nil
 }

@@ -171,7 +171,7 @@ func (p *Parser) checkQuery(r *Route, query []byte) error {
 	known := queryNames[r.Op]
 	var given seen
 	var group, consumerGroup []byte
-	hasUnknown, asksNext := false, false
+	hasUnknown, asksNext, skipsBacklog := false, false, false
 	for pair := range bytes.SplitSeq(query, []byte{'&'}) {
 		if len(pair) == 0 {
 			continue
@@ -196,6 +196,10 @@ func (p *Parser) checkQuery(r *Route, query []byte) error {
 			group = value
 		case "consumerGroup":
 			consumerGroup = value
+		case "subscriptionMode":
+			skipsBacklog = skipsBacklog || len(value) >= len("new") && bytes.EqualFold(value[:len("new")], []byte("new"))
+		case "subscriptionFrom":
+			skipsBacklog = skipsBacklog || len(value) > 0
 		}
 	}
 	ignoresQuery := given != 0 && known[0] == "next" && !asksNext
@@ -204,6 +208,8 @@ func (p *Parser) checkQuery(r *Route, query []byte) error {
 		return Errorf(InvalidRequest, "consumerGroup in the query needs next=true; the group of an ack belongs in the body")
 	case ignoresQuery:
 		p.Warn("the query is ignored without next=true")
+	case skipsBacklog && (len(consumerGroup) == 0 || string(consumerGroup) == QueueModeGroup):
+		p.Warn("subscriptionMode or subscriptionFrom is ignored without a consumerGroup; the default group reads the whole backlog")
 	case r.Op == OpQueueDepth && len(group) > 0 && len(consumerGroup) > 0 && !bytes.Equal(unescapeQuery(group), unescapeQuery(consumerGroup)):
 		p.ignored(queryParameter, []byte("consumerGroup"), "group names another group")
 	}

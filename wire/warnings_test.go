@@ -83,6 +83,9 @@ func TestWarnings(t *testing.T) {
 		{popOf + "batch=0", "is read as 1"},
 		{popOf + "batch=1&Batch=2", "another spelling of the query parameter batch"},
 		{popOf + "consumer_group=a+b&subscriptionMode=NEW&frames=true&", ""},
+		{popOf + "subscriptionMode=new", "ignored without a consumerGroup"},
+		{popOf + "subscriptionFrom=now", "ignored without a consumerGroup"},
+		{popOf + "subscriptionMode=all&subscriptionFrom=", ""},
 		{`GET /dlq {"queue":"q"}`, "the body is ignored"},
 		{partialSeek + "{}", "goes to the end"},
 	} {

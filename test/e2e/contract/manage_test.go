@@ -77,7 +77,6 @@ func testSubscriptions(t *testing.T, s *service) {
 	if len(got) != 2 || !got["after"] || !got["first"] {
 		t.Errorf("a new group read %v, want what came after and a later partition from its start", got)
 	}
-	s.do("GET", "/api/v1/pop/queue/subs?subscriptionMode=new", "").want(t, 400) // queue mode cannot skip
 	for _, query := range []string{"consumerGroup=history&subscriptionMode=all", "consumerGroup="} {
 		if p := s.some("subs?partitions=0&" + query); len(p.Messages) != 3 {
 			t.Errorf("%s read %q", query, p.IDs())
