@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -291,6 +292,18 @@ func (e *Error) Text() string {
 	return e.Code.Text()
 }
 
+// repeatsTextAsDetail reports whether the code or reason is one of KV or timers, whose text Queen's SDKs read from "detail".
+// A transaction has its own use for that member.
+func (e *Error) repeatsTextAsDetail() bool {
+	reason := strings.TrimPrefix(e.Members, `"reason":"`)
+	for _, prefix := range [...]string{"kv_", "timer"} {
+		if strings.HasPrefix(string(e.Code), prefix) || strings.HasPrefix(reason, prefix) {
+			return !strings.Contains(e.Members, `"detail":`)
+		}
+	}
+	return false
+}
+
 // AppendJSON appends the error body {error, code, request_id, retryable, retry_after_ms, outcome, limit?} to dst.
 func (e *Error) AppendJSON(dst []byte, requestID string) []byte {
 	dst = append(dst, '{')
@@ -299,6 +312,10 @@ func (e *Error) AppendJSON(dst []byte, requestID string) []byte {
 	}
 	dst = append(dst, `"error":`...)
 	dst = AppendString(dst, e.Text())
+	if e.repeatsTextAsDetail() {
+		dst = append(dst, `,"detail":`...)
+		dst = AppendString(dst, e.Text())
+	}
 	dst = append(dst, `,"code":`...)
 	dst = AppendString(dst, string(e.Code))
 	dst = append(dst, `,"request_id":`...)
