@@ -15,6 +15,7 @@ type group struct {
 	name    string
 	index   int // in queue.groups and partition.cursors
 	skipped int64
+	usedAt  time.Time // of its last poll or ack
 	waiters map[string][]*poll // in arrival order, by the partition they read; "" for all
 }
 
@@ -54,35 +55,6 @@ func (p *partition) pending(g *group) int {
 	}
 	c := &p.cursors[g.index]
 	return int(p.end()-c.next) + len(c.retries)
-}
-
-func (q *queue) group(name string) *group {
-	for _, g := range q.groups {
-		if g.name == name {
-			return g
-		}
-	}
-	return nil
-}
-
-// join returns the named group, subscribing it if it is new.
-func (q *queue) join(name string, limit *int64) (*group, error) {
-	if g := q.group(name); g != nil {
-		return g, nil
-	}
-	after := q.size()
-	if after.groups++; after.groups > maxGroups {
-		return nil, wire.Errorf(wire.EphemeralQuotaExceeded, "the queue has %d groups, which is the maximum; reuse a group", maxGroups)
-	}
-	if err := q.reserve(after, limit); err != nil {
-		return nil, err
-	}
-	g := &group{name: name, index: len(q.groups), waiters: map[string][]*poll{}}
-	q.groups = append(q.groups, g)
-	for _, p := range q.partitions {
-		p.cursors = append(p.cursors, cursor{next: p.head})
-	}
-	return g, nil
 }
 
 // peek lists the group's next deliveries from one partition, or from all for "", and estimates the size of their

@@ -164,6 +164,7 @@ func (t *tenant) ack(queue, group string, ack wire.EphemeralAck) (outcome string
 	if p == nil || g == nil {
 		return wire.EphemeralUnknown
 	}
+	g.usedAt = t.lastUsed
 	defer q.trim(p)
 	return q.settle(p, g, id.position, ack.Failed)
 }
