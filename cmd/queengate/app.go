@@ -88,9 +88,13 @@ func warnSurplus(stderr io.Writer, args []string, n int) {
 	}
 }
 
-// databaseTLSHint is for an operator whose address is made of Queen's variables, or is shared with other programs.
-const databaseTLSHint = "The same as settings: `postgres.tls_ca_file: CA_FILE` or `postgres.tls: off` (PG_USE_SSL=false); " +
-	"for postgres.control_dsn, `postgres.control_tls_ca_file: CA_FILE` or `postgres.control_tls: off` (PXDB_USE_SSL=false)."
+// These hints are for an operator whose address is made of Queen's variables, or is shared with other programs.
+const (
+	noTLSHint = "The same as a setting: `postgres.tls: off` (PG_USE_SSL=false); " +
+		"for postgres.control_dsn, `postgres.control_tls: off` (PXDB_USE_SSL=false)."
+	unknownCAHint = "The same as a setting: `postgres.tls_ca_file: CA_FILE`; " +
+		"for postgres.control_dsn, `postgres.control_tls_ca_file: CA_FILE`."
+)
 
 func status(err error, stderr io.Writer) int {
 	switch {
@@ -101,8 +105,11 @@ func status(err error, stderr io.Writer) int {
 		return int(code)
 	}
 	fmt.Fprintf(stderr, "queengate: %v\n", err)
-	if errors.Is(err, pg.ErrUnverified) {
-		fmt.Fprintln(stderr, databaseTLSHint)
+	if errors.Is(err, pg.ErrNoTLS) {
+		fmt.Fprintln(stderr, noTLSHint)
+	}
+	if errors.Is(err, pg.ErrUnknownCA) {
+		fmt.Fprintln(stderr, unknownCAHint)
 	}
 	var usage usageError
 	if errors.As(err, &usage) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -26,8 +27,16 @@ import (
 // localhost, loopback IP addresses and sockets.
 
 // ErrUnverified reports a server that fails the default of verify-full.
-var ErrUnverified = errors.New("without an sslmode, a server beyond this machine needs TLS and a trusted certificate: " +
-	"add sslrootcert=CA_FILE to the address, or sslmode=disable to send the password unencrypted")
+var ErrUnverified = errors.New("without an sslmode, a server beyond this machine needs TLS and a trusted certificate for its name")
+
+// These errors accompany ErrUnverified, and have the fix for its cause.
+var (
+	ErrNoTLS     = errors.New("turn on the server's TLS, or add sslmode=disable to the address to send the password unencrypted")
+	ErrUnknownCA = errors.New("add sslrootcert=CA_FILE to the address")
+
+	errOtherName = errors.New("connect to a name that the certificate has, or check only its CA with sslmode=verify-ca and sslrootcert=CA_FILE")
+	errInvalid   = errors.New("give the server a valid certificate, and check both clocks")
+)
 
 // namesSSLMode reports whether the operator chose an sslmode. It looks where pgx does, in the same order: the address, the
 // service file and the environment.
@@ -102,7 +111,7 @@ func CheckTLS(ctx context.Context, c Config) error {
 	}
 	probes.Wait()
 	if err := errors.Join(faults...); err != nil {
-		return fmt.Errorf("%w; %w", err, ErrUnverified)
+		return fmt.Errorf("%w: %w", ErrUnverified, err)
 	}
 	return nil
 }
@@ -120,15 +129,25 @@ func tlsFault(ctx context.Context, h *pgconn.FallbackConfig) error {
 
 	switch requestTLS(conn) {
 	case 'N':
-		return fmt.Errorf("%s refuses TLS", address)
+		return fmt.Errorf("%s refuses TLS; %w", address, ErrNoTLS)
 	case 'S':
 		secure := tls.Client(conn, h.TLSConfig)
 		defer secure.Close()
 		if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](secure.HandshakeContext(ctx)); ok {
-			return fmt.Errorf("%s: %w", address, untrusted)
+			return fmt.Errorf("%s: %w; %w", address, untrusted, certificateFix(untrusted))
 		}
 	}
 	return nil
+}
+
+func certificateFix(err error) error {
+	switch {
+	case errors.As(err, new(x509.HostnameError)):
+		return errOtherName
+	case errors.As(err, new(x509.CertificateInvalidError)):
+		return errInvalid
+	}
+	return ErrUnknownCA
 }
 
 // requestTLS returns the server's answer to an SSLRequest, or 0 without one.

@@ -89,11 +89,15 @@ func TestAnUnverifiedServerIsRefusedAtOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	secure := pgtest.NewServer(t, map[string]string{"server.crt": cert, "server.key": key}, "ssl=on").Port
+	cert, key = ca.issue("instance.sql.example.com")
+	aliased := pgtest.NewServer(t, map[string]string{"server.crt": cert, "server.key": key}, "ssl=on").Port
 	plain := pgtest.NewServer(t, nil).Port
 	trusted := " sslrootcert='" + caFile + "'"
 	for name, c := range map[string]struct{ params, problem string }{
-		"no TLS":                 {fmt.Sprint("host=0.0.0.0 port=", plain), "refuses TLS"},
-		"an unknown authority":   {fmt.Sprint("host=0.0.0.0 port=", secure), "unknown authority"},
+		"no TLS":                 {fmt.Sprint("host=0.0.0.0 port=", plain), "refuses TLS; turn on the server's TLS, or add sslmode=disable"},
+		"an unknown authority":   {fmt.Sprint("host=0.0.0.0 port=", secure), "unknown authority; add sslrootcert=CA_FILE"},
+		"another name":           {fmt.Sprint("host=0.0.0.0 port=", aliased, trusted), "or check only its CA with sslmode=verify-ca"},
+		"another name, as told":  {fmt.Sprint("host=0.0.0.0 sslmode=verify-ca port=", aliased, trusted), ""},
 		"a standby without TLS":  {fmt.Sprintf("host=0.0.0.0,0.0.0.0 port=%d,%d", secure, plain) + trusted, "refuses TLS"},
 		"the named authority":    {fmt.Sprint("host=0.0.0.0 port=", secure, trusted), ""},
 		"a host that is down":    {fmt.Sprintf("host=0.0.0.0,0.0.0.0 port=%d,%d", testkit.FreePort(t), secure) + trusted, ""},
@@ -108,6 +112,9 @@ func TestAnUnverifiedServerIsRefusedAtOpen(t *testing.T) {
 		}
 		if c.problem == "" && err != nil || c.problem != "" && (!errors.Is(err, pg.ErrUnverified) || !strings.Contains(err.Error(), c.problem)) {
 			t.Errorf("%s: got %v, want %q", name, err, c.problem)
+		}
+		if text := fmt.Sprint(err); strings.Contains(text, "sslmode=disable") != strings.Contains(text, "refuses TLS") {
+			t.Errorf("%s: only a server without TLS may get the advice to turn it off: %v", name, err)
 		}
 	}
 }
