@@ -41,10 +41,14 @@ CROSS JOIN LATERAL (SELECT CASE w.at WHEN -1 THEN coalesce(queen.rejoin_offset($
     ELSE queen.offset_before(p.id, 'epoch'::timestamptz + w.at * interval '1 millisecond') + 1 END AS next OFFSET 0) o`)
 
 	// Without topics, it reads the queues on which the group is known. Its cost follows their Kafka partitions only.
-	readKafkaCommits = statement(`SELECT q.name, n.number, k.committed + 1, k.kafka_metadata
+	// An offset passes the replays for other groups that follow it. librdkafka commits only after a record, so they would look like lag.
+	readKafkaCommits = statement(`SELECT q.name, n.number,
+    CASE WHEN k.committed >= 0 AND k.last_replay > k.committed THEN queen.nearest_job(k.id, $2, k.committed + 1) ELSE k.committed + 1 END,
+    k.kafka_metadata
 FROM queen.queues q
 CROSS JOIN LATERAL generate_series(0, ` + kafkaPartitionCount + ` - 1) AS n (number)
-CROSS JOIN LATERAL (SELECT c.committed, c.kafka_metadata FROM queen.log_partitions p JOIN queen.log_consumers c ON c.partition_id = p.id
+CROSS JOIN LATERAL (SELECT c.committed, c.kafka_metadata, p.id, p.last_replay
+                      FROM queen.log_partitions p JOIN queen.log_consumers c ON c.partition_id = p.id
                      WHERE p.queue_id = q.id AND p.name = queen.kafka_partition_name(n.number) AND c.consumer_group = $2 OFFSET 0) k
 WHERE q.tenant_id = $1 AND q.name = ANY (coalesce($3::text[], ARRAY(
     SELECT r.queue FROM queen.group_registrations r WHERE r.tenant_id = $1 AND r.consumer_group = $2

@@ -29,23 +29,50 @@ func (k *kafkaCluster) run(input string, command ...string) string {
 	return string(out)
 }
 
+func (k *kafkaCluster) kcat(input string, args ...string) string {
+	k.Helper()
+	return k.run(input, append([]string{
+		"kcat", "-b", k.c.proc.Credentials.KafkaAddr, "-X", "security.protocol=SASL_SSL",
+		"-X", "ssl.ca.location=" + k.c.proc.Credentials.CAFile,
+		"-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=any", "-X", "sasl.password=" + k.c.full,
+	}, args...)...)
+}
+
 func kafkaWithKcat(k *kafkaCluster) {
-	kcat := func(input string, args ...string) string {
-		k.Helper()
-		return k.run(input, append([]string{
-			"kcat", "-b", k.c.proc.Credentials.KafkaAddr, "-X", "security.protocol=SASL_SSL", "-X", "ssl.ca.location=" + k.c.proc.Credentials.CAFile,
-			"-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=any", "-X", "sasl.password=" + k.c.full,
-		}, args...)...)
-	}
 	var want string
 	for _, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		lines := strings.Repeat(codec+":"+strings.Repeat("value ", 20)+"\n", 20)
-		kcat(lines, "-P", "-t", "t", "-K:", "-z", codec, "-X", "enable.idempotence=true")
+		k.kcat(lines, "-P", "-t", "t", "-K:", "-z", codec, "-X", "enable.idempotence=true")
 		want += lines
 	}
-	if got := kcat("", "-G", "g", "-X", "auto.offset.reset=earliest", "-e", "-K:", "t"); got != want || k.committed("g") != 100 {
+	if got := k.kcat("", "-G", "g", "-X", "auto.offset.reset=earliest", "-e", "-K:", "t"); got != want || k.committed("g") != 100 {
 		k.Errorf("the group committed %d and read:\n%s", k.committed("g"), got)
 	}
+}
+
+// kcat uses librdkafka, which commits only after a record.
+func kafkaReplaysForOtherGroupsAreNoLag(k *kafkaCluster) {
+	wantRead := func(records int, end int64) {
+		k.Helper()
+		read := strings.Count(k.kcat("", "-G", "g", "-X", "auto.offset.reset=earliest", "-e", "t"), "\n")
+		if committed := k.committed("g"); read != records || committed != end {
+			k.Errorf("the group read %d records and has the offset %d, want %d and %d", read, committed, records, end)
+		}
+	}
+	k.create("t", 1)
+	k.fill("t", 0, 20)
+	wantRead(20, 20)
+	for range 10 {
+		k.replayFor("shipping")
+		k.replayFor("billing")
+	}
+	wantRead(0, 40)
+	k.fill("t", 0, 1)
+	k.replayFor("shipping")
+	if committed := k.committed("g"); committed != 40 {
+		k.Errorf("the group has the offset %d before an unread record at 40", committed)
+	}
+	wantRead(1, 42)
 }
 
 // Debian's packages are visible only to Debian's interpreter, which need not be first in PATH.

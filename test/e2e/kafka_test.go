@@ -20,6 +20,7 @@ func TestKafka(t *testing.T) {
 	for name, test := range map[string]func(*kafkaCluster){
 		"records":         kafkaRecordsComeBackUnchanged,
 		"replays":         kafkaConsumersSkipReplaysForOtherGroups,
+		"lag of replays":  kafkaReplaysForOtherGroupsAreNoLag,
 		"idempotence":     kafkaRetriesAreStoredOnce,
 		"offsets":         kafkaOffsets,
 		"topics":          kafkaTopicAdministration,
