@@ -125,9 +125,14 @@ func OfKey(name, publicID string, expires time.Time) Finding {
 	}
 }
 
+// webhookLabel tells the webhooks of one host apart by the start of their ids. The path of a URL may be a secret.
+func webhookLabel(id, host string) string {
+	return fmt.Sprintf("The webhook %.8s to %s", id, Name(host))
+}
+
 // OfWebhook returns the finding for a webhook that its receiver has disabled.
 func OfWebhook(id, host string) Finding {
-	subject := "The webhook to " + Name(host)
+	subject := webhookLabel(id, host)
 	return Finding{
 		ID: ID(Webhook, id), Kind: Webhook, Severity: Warning, Page: Page("webhooks/detail", "id", id),
 		Text: subject + " was disabled, because it responded with 410 Gone", Ended: subject + " was enabled or deleted",
@@ -136,7 +141,7 @@ func OfWebhook(id, host string) Finding {
 
 // OfFailingWebhook returns the finding for an enabled webhook whose last attempt has failed. It has no error text, which may quote the URL.
 func OfFailingWebhook(id, host string) Finding {
-	subject := "The webhook to " + Name(host)
+	subject := webhookLabel(id, host)
 	return Finding{
 		ID: ID(FailingWebhook, id), Kind: FailingWebhook, Severity: Warning, Page: Page("webhooks/detail", "id", id),
 		Text: subject + " is failing, so its events are not delivered", Ended: subject + " works again, or was changed, disabled or deleted",

@@ -44,7 +44,7 @@ func TestRulesAboutGroups(t *testing.T) {
 		},
 		"failing and behind": {group: `"failing":true,"lagMessages":9,"lagSeconds":5400`, options: `{"rateLimit":""}`, want: []string{
 			"critical: Jobs in q are failing for g -> queues/detail?group=g&queue=q&state=running&tab=jobs&cluster=c",
-			"warning: g is 1.5 h behind on q -> groups/detail?group=g&queue=q&cluster=c",
+			"warning: g is 1.5 h behind on q, with a backlog of 9 jobs -> groups/detail?group=g&queue=q&cluster=c",
 		}},
 		"blocked": {
 			group: `"failing":true,"blockedPartitions":1,"lagMessages":9,"lagSeconds":900`, blocked: blocked + `"deliveries":3}`,
@@ -62,7 +62,7 @@ func TestRulesAboutGroups(t *testing.T) {
 		"at its rate limit": {group: `"lagMessages":9,"lagSeconds":9000,"rateLimitedSeconds":8800`},
 		"slower than its rate limit": {
 			group: `"lagMessages":9,"lagSeconds":336,"rateLimitedSeconds":0`, options: `{"rateLimit":"1000/s"}`,
-			want: []string{"warning: g is 5 min behind on q -> groups/detail?group=g&queue=q&cluster=c"},
+			want: []string{"warning: g is 5 min behind on q, with a backlog of 9 jobs -> groups/detail?group=g&queue=q&cluster=c"},
 		},
 		"delayed on purpose": {group: `"lagMessages":9,"lagSeconds":3700`, options: `{"delayedProcessing":3600}`},
 	} {

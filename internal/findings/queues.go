@@ -219,7 +219,8 @@ func (g *Group) findings(blocking *wire.BlockedPartition, delays *deliveryDelays
 		if delay != nil && lag-*delay > maxLagSeconds {
 			add(Finding{
 				Kind: Lagging, Severity: Warning, Page: groupPage,
-				Text: fmt.Sprintf("%s is %s behind on %s", subject, duration(lag), queue), Ended: fmt.Sprintf("%s is no longer reported as behind on %s", subject, queue),
+				Text:  fmt.Sprintf("%s is %s behind on %s, with a backlog of %s", subject, duration(lag), queue, backlog),
+				Ended: fmt.Sprintf("%s is no longer reported as behind on %s", subject, queue),
 			})
 		}
 	}

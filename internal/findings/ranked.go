@@ -1,6 +1,10 @@
 package findings
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+)
 
 // Ranked is a finding in the operator's list of all clusters. The control database stores its JSON form.
 type Ranked struct {
@@ -15,6 +19,7 @@ type Ranked struct {
 	LastSeen time.Time `json:"last_seen_at,omitzero"`
 
 	// The list is ordered by ascending Rank, and then by descending Size.
+	// Each kind has its own ranks, because sizes have different units.
 	Rank int   `json:"rank"`
 	Size int64 `json:"size"`
 }
@@ -25,6 +30,17 @@ const (
 	rankWarning
 	rankInactive // refusals that have stopped, and states that an operator or owner has chosen
 )
+
+// kindOrder orders the kinds among equally severe findings: refused, stuck and lost work first, and nearly full limits last.
+var kindOrder = func() []string {
+	order := []string{Refusals, Stopped, FailingJobs, Schedule, Expired, DeadLetters, Lagging, Unread, Paused}
+	for _, kind := range slices.Sorted(maps.Keys(Kinds)) {
+		if kind != Limit && !slices.Contains(order, kind) {
+			order = append(order, kind)
+		}
+	}
+	return append(order, Limit)
+}()
 
 const (
 	// rankedPerKind bounds a cluster's findings of one kind. One more counts the rest.
@@ -73,5 +89,6 @@ func (f *Finding) ranked(now time.Time) Ranked {
 	default:
 		r.Rank = rankWarning
 	}
+	r.Rank = r.Rank*len(kindOrder) + slices.Index(kindOrder, f.Kind)
 	return r
 }

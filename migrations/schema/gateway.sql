@@ -849,6 +849,7 @@ CREATE TABLE queengate.refusal_counts (
     shadowed boolean NOT NULL,
     requests bigint NOT NULL,
     last_at timestamp with time zone NOT NULL,
+    by_minute jsonb NOT NULL DEFAULT '{}'::jsonb,
     PRIMARY KEY (cluster_id, limit_name, shadowed),
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
 );

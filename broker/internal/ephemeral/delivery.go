@@ -15,7 +15,7 @@ type group struct {
 	name    string
 	index   int // in queue.groups and partition.cursors
 	skipped int64
-	usedAt  time.Time // of its last poll or ack
+	usedAt  time.Time          // of its last poll or ack
 	waiters map[string][]*poll // in arrival order, by the partition they read; "" for all
 }
 

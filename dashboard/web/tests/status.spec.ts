@@ -95,7 +95,7 @@ test('a webhook is failing until its receiver accepts an event', async ({ ui, te
   await ui.open('webhooks');
   await expect(ui.row(url).locator('[data-label=Status]')).toHaveText(/^Failing\s*HTTP 500$/);
   await ui.open('');
-  await ui.main.getByRole('link', { name: /^The webhook to 127.0.0.1:\d+ is failing/ }).click();
+  await ui.main.getByRole('link', { name: /^The webhook \w{8} to 127.0.0.1:\d+ is failing/ }).click();
   await expect(ui.main).toContainText('has failed. The last one ended with: HTTP 500');
 
   status = 200;

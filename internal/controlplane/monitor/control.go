@@ -101,10 +101,12 @@ func (r *controlReading) monthlyQuotas(ctx context.Context) error {
 	return err
 }
 
-// selectRefusals counts a cluster's newest 300 refusals by a limit in the last five minutes. It searches the text, because the JSON
-// operators fail on a message that contains \u0000. Limits that a retry cannot pass come first.
-const selectRefusals = `SELECT cluster_id, name, count(*), max(at), bool_or(sampled OR n = 300) FROM (
-		SELECT r.*, row_number() OVER (PARTITION BY r.cluster_id) AS n FROM unnest($1::uuid[]) c (id), LATERAL (
+// selectRefusals finds the limits among a cluster's newest 300 refusals of the last five minutes. It searches the text, because the JSON
+// operators fail on a message that contains \u0000. If some were left out, it takes the gateways' count, which covers whole minutes.
+// Limits that a retry cannot pass come first.
+const selectRefusals = `SELECT cluster_id, name, greatest(kept, counted), last_at, partial AND coalesce(counted, 0) < kept FROM (
+	SELECT cluster_id, name, count(*) AS kept, max(at) AS last_at, bool_or(sampled OR n = 300) AS partial, bool_and(passes) AS passes FROM (
+		SELECT r.*, count(*) OVER (PARTITION BY r.cluster_id) AS n FROM unnest($1::uuid[]) c (id), LATERAL (
 			SELECT strpos(detail::text, '"status":429') > 0 AS passes,
 				cluster_id, at, substring(detail::text FROM '"limit":\{"name":"(\w+)"') AS name,
 				strpos(detail::text, '"sampled":true') > 0 AS sampled
@@ -112,7 +114,11 @@ const selectRefusals = `SELECT cluster_id, name, count(*), max(at), bool_or(samp
 				AND strpos(detail::text, '"reason":"') = 0 -- anyone can have a token refused
 				AND strpos(detail::text, '"limit":{"name":"') > 0 -- malformed requests must not hide throttling
 			ORDER BY at DESC LIMIT 300) r) r
-	WHERE name IS NOT NULL GROUP BY 1, 2 ORDER BY bool_and(passes), 3 DESC, 2`
+	WHERE name IS NOT NULL GROUP BY 1, 2) l, LATERAL (
+		SELECT sum(m.value::bigint)::bigint AS counted FROM queengate.refusal_counts c, jsonb_each(c.by_minute) m
+		WHERE l.partial AND c.cluster_id = l.cluster_id AND c.limit_name = l.name AND NOT c.shadowed
+			AND m.key::bigint >= floor(extract(epoch FROM now()) / 60) - 5) exact
+	ORDER BY passes, 3 DESC, 2`
 
 func (r *controlReading) refusals(ctx context.Context) error {
 	var limit string

@@ -72,13 +72,59 @@ func TestThrottlingIsRankedByWhatIsRefusedNow(t *testing.T) {
 	w.wantCurrent()
 }
 
+func TestFloodsOfRefusalsAreRankedByTheirWholeCount(t *testing.T) {
+	w := newWorld(t)
+	m := w.gateway()
+	count := func(cluster any, requests int) {
+		w.query(`SELECT queengate.add_refusal_counts(jsonb_build_array(jsonb_build_object(
+			'cluster_id', $1::uuid, 'limit_name', 'msgs', 'shadowed', false, 'requests', $2::int, 'last_at', now())))`, cluster, requests)
+	}
+	for range 10 {
+		count(w.acme, 100_000)
+		w.advance(time.Minute)
+	}
+	w.advance(5 * time.Minute)
+	const throttled = `{"status":429,"limit":{"name":"msgs"}}`
+	w.refuse(w.acme, throttled, 589)
+	w.refuse(w.rival, throttled, 1000)
+	count(w.acme, 589)
+	w.pass(1, m)
+	w.wantCurrent("acme critical Message rate limit: 589 requests refused", "rival critical Message rate limit: at least 300 requests refused")
+
+	count(w.rival, 5000)
+	w.advance(time.Minute)
+	count(w.rival, 300)
+	count(w.rival, 59)
+	w.pass(1, m)
+	w.wantCurrent("rival warning Message rate limit: 5,359 requests refused", "acme warning Message rate limit: 589 requests refused")
+	wantRows(t, w.query("SELECT count(*)::text FROM queengate.refusal_counts, jsonb_each(by_minute) WHERE cluster_id = $1", w.acme), "6")
+}
+
+func TestSizesInDifferentUnitsAreNotCompared(t *testing.T) {
+	w := newWorld(t)
+	w.query(`SELECT queengate.set_limit_override($1, '{"max_retained_bytes": 100}')`, w.acme)
+	w.storage, w.queues = 85, deadLetters(7)
+	w.groups = `[{"name":"g","queue":"q","lagMessages":4058,"lagSeconds":400}]`
+	w.pass(1, w.gateway())
+	wantRows(t, w.query(`SELECT f ->> 'kind' FROM queengate.current_findings, jsonb_array_elements(findings) f
+		ORDER BY f -> 'rank', f -> 'size' DESC`), "dead_letters", "lagging_group", "limit")
+}
+
+func TestFailingWebhooksOnOneHostHaveDifferentFindings(t *testing.T) {
+	w := newWorld(t)
+	w.hook(w.acme).respond(500)
+	w.hook(w.acme).respond(500)
+	w.pass(1, w.gateway())
+	wantRows(t, w.query(`SELECT count(DISTINCT f ->> 'text')::text FROM queengate.current_findings, jsonb_array_elements(findings) f`), "2")
+}
+
 func TestFailingWebhookIsAFindingUntilADeliverySucceeds(t *testing.T) {
 	w := newWorld(t)
 	m := w.gateway()
 	failing, other := w.listen(w.acme, "{key.expiring}"), w.listen(w.acme, findingEvents)
 	failing.respond(500)
 	w.pass(4, m)
-	other.take(summaries, "finding.opened The webhook to hooks.invalid is failing, so its events are not delivered")
+	other.take(summaries, "finding.opened The webhook "+failing.id.String()[:8]+" to hooks.invalid is failing, so its events are not delivered")
 
 	w.query(`SELECT queengate.record_webhook_attempt(NULL, id, leased_until, '{"status": 200}', 'delivered', NULL)
 		FROM queengate.webhooks WHERE id = $1`, failing.id)

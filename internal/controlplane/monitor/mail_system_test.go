@@ -76,7 +76,7 @@ func TestWebhookIsMailedIfItsReceiverDisabledItButNotIfAUserDid(t *testing.T) {
 	setActive := func(active bool) { s.query("SELECT queengate.update_webhook($1, NULL, NULL, $2)", h.id, active) }
 	h.respond(410)
 	s.pass(6, w)
-	if m := s.wantMail("ann: acme needs attention"); !strings.Contains(m.Body, "The webhook to hooks.invalid was disabled") {
+	if m := s.wantMail("ann: acme needs attention"); !strings.Contains(m.Body, " to hooks.invalid was disabled") {
 		t.Errorf("got:\n%s", m.Body)
 	}
 	setActive(true)

@@ -163,7 +163,8 @@ AS $$
     WITH disabled AS (UPDATE queengate.webhooks SET gone = true WHERE id = p_id AND active RETURNING cluster_id, url)
     INSERT INTO queengate.mail_queue (email, topic, type, data)
     SELECT u.email, 'account', 'finding.opened', jsonb_build_object('operator', true, 'path', '/dashboard/admin/webhooks/detail?id=' || p_id,
-        'summary', format('The operator webhook to %s was disabled, because it responded with 410 Gone', queengate.webhook_host(w.url)))
+        'summary', format('The operator webhook %s to %s was disabled, because it responded with 410 Gone',
+            left(p_id::text, 8), queengate.webhook_host(w.url)))
     FROM disabled w, queengate.users u WHERE w.cluster_id IS NULL AND u.is_operator;
     SELECT queengate.update_webhook(p_id, NULL, NULL, false);
 $$;

@@ -81,10 +81,15 @@ BEGIN
     DELETE FROM queengate.refusal_counts WHERE cluster_id IN (
         SELECT cluster_id FROM queengate.refusal_counts WHERE cluster_id = ANY (v_clusters)
         GROUP BY 1 HAVING max(last_at) < now() - interval '24 hours');
-    INSERT INTO queengate.refusal_counts AS r
-    SELECT * FROM jsonb_populate_recordset(NULL::queengate.refusal_counts, p_counts) WHERE cluster_id = ANY (v_clusters)
+    INSERT INTO queengate.refusal_counts AS r (cluster_id, limit_name, shadowed, requests, last_at, by_minute)
+    SELECT cluster_id, limit_name, shadowed, requests, last_at, jsonb_build_object(floor(extract(epoch FROM last_at) / 60), requests)
+    FROM jsonb_populate_recordset(NULL::queengate.refusal_counts, p_counts) WHERE cluster_id = ANY (v_clusters)
     ON CONFLICT (cluster_id, limit_name, shadowed) DO UPDATE
-        SET requests = r.requests + excluded.requests, last_at = greatest(r.last_at, excluded.last_at);
+        SET requests = r.requests + excluded.requests, last_at = greatest(r.last_at, excluded.last_at), by_minute = (
+            SELECT jsonb_object_agg(key, requests) FROM (
+                SELECT key, sum(value::bigint) AS requests
+                FROM (SELECT * FROM jsonb_each(r.by_minute) UNION ALL SELECT * FROM jsonb_each(excluded.by_minute)) both_counts
+                GROUP BY key ORDER BY key::bigint DESC LIMIT 6) latest); -- five minutes touch six
 END
 $$;
 
