@@ -110,9 +110,11 @@ func TestResourcesOverHTTP(t *testing.T) {
 		"/api/v1/resources/namespaces": `{"namespaces":[{"namespace":"shop","name":"shop","queues":2,"queueCount":2,"taskCount":2,"partitions":2,"messages":{"total":3,"pending":3,"processing":1}}]}`,
 		"/api/v1/resources/tasks": `{"tasks":[{"task":"mail","name":"mail","queues":1,"queueCount":1,"namespaceCount":1,"partitions":1,"messages":{"total":2,"pending":2,"processing":1}},` +
 			`{"task":"print","name":"print","queues":1,"queueCount":1,"namespaceCount":1,"partitions":1,"messages":{"total":1,"pending":1,"processing":0}}]}`,
-		"/api/v1/resources/queues/shop.mail/depth?group=g": `{"queue":"shop.mail","group":"g","pending":2,"processing":1,"ready":1,"retrying":0,"runnable":1,"partitionsPending":1,"partitionsReady":1,` +
+		"/api/v1/resources/queues/shop.mail/depth?group=g": `{"queue":"shop.mail","group":"g","pending":2,` +
+			`"processing":1,"ready":1,"retrying":0,"runnable":1,"partitionsPending":1,"partitionsReady":1,` +
 			`"conflation":false,"effectivePending":2,"effectiveReady":1,"paused":false,"delayed":0,"partitions":[{"partition":"Default","pending":2,"processing":1,"ready":1,"retrying":0}]}`,
-		"/api/v1/resources/queues/shop.print/depth": `{"queue":"shop.print","group":"__QUEUE_MODE__","pending":1,"processing":0,"ready":1,"retrying":0,"runnable":1,"partitionsPending":1,"partitionsReady":1,` +
+		"/api/v1/resources/queues/shop.print/depth": `{"queue":"shop.print","group":"__QUEUE_MODE__","pending":1,` +
+			`"processing":0,"ready":1,"retrying":0,"runnable":1,"partitionsPending":1,"partitionsReady":1,` +
 			`"conflation":false,"effectivePending":1,"effectiveReady":1,"paused":false,"delayed":0,"partitions":[{"partition":"p","pending":1,"processing":0,"ready":1,"retrying":0}]}`,
 	} {
 		if a := w.do("GET", path, "").want(t, 200); a.body != want {

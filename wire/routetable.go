@@ -431,7 +431,7 @@ var queueRoutes = []routeSpec{
 		id:    "postgresStats", tag: "system", responses: returns("PostgresStats"),
 	},
 	{
-		Route: Route{"POST", "/api/v1/stats/refresh", OpRefreshStats, ClassBlocked, CostRequest, AccessAdmin, false, ByTenant, "no effect: statistics need no refresh"},
+		Route: Route{"POST", "/api/v1/stats/refresh", OpRefreshStats, ClassBlocked, CostRequest, AccessAdmin, false, ByTenant, "no effect"},
 		id:    "refreshStats", tag: "system", responses: returns("StatsRefreshed"),
 	},
 	{

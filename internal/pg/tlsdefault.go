@@ -34,7 +34,7 @@ var (
 	ErrNoTLS     = errors.New("turn on the server's TLS, or add sslmode=disable to the address to send the password unencrypted")
 	ErrUnknownCA = errors.New("add sslrootcert=CA_FILE to the address")
 
-	errOtherName = errors.New("connect to a name that the certificate has, or check only its CA with sslmode=verify-ca and sslrootcert=CA_FILE")
+	errOtherName = errors.New("connect to a name in the certificate, or check only its CA with sslmode=verify-ca and sslrootcert=CA_FILE")
 	errInvalid   = errors.New("give the server a valid certificate, and check both clocks")
 )
 

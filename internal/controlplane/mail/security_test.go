@@ -69,7 +69,8 @@ func TestOperatorsAreMailedAboutTheirSecondFactorAndWebhooks(t *testing.T) {
 	s.query("SELECT queengate.create_webhook(gen_random_uuid(), NULL, 'https://u:secret@hooks.invalid/secret', NULL, true, '')")
 	const gone = `SELECT queengate.record_webhook_attempt(NULL, id, leased_until, '{"status": 410}', 'failed', NULL) FROM queengate.webhooks`
 	s.query(gone)
-	s.wantBody(s.wantMail("ops: The service needs attention"), " to hooks.invalid was disabled", "/dashboard/admin/webhooks/detail?id=", "to all operators")
+	s.wantBody(s.wantMail("ops: The service needs attention"), " to hooks.invalid was disabled",
+		"/dashboard/admin/webhooks/detail?id=", "to all operators")
 	s.query(gone)
 	s.wantMail()
 }

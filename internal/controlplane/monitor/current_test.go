@@ -124,7 +124,8 @@ func TestFailingWebhookIsAFindingUntilADeliverySucceeds(t *testing.T) {
 	failing, other := w.listen(w.acme, "{key.expiring}"), w.listen(w.acme, findingEvents)
 	failing.respond(500)
 	w.pass(4, m)
-	other.take(summaries, "finding.opened The webhook "+failing.id.String()[:8]+" to hooks.invalid is failing, so its events are not delivered")
+	subject := "The webhook " + failing.id.String()[:8]
+	other.take(summaries, "finding.opened "+subject+" to hooks.invalid is failing, so its events are not delivered")
 
 	w.query(`SELECT queengate.record_webhook_attempt(NULL, id, leased_until, '{"status": 200}', 'delivered', NULL)
 		FROM queengate.webhooks WHERE id = $1`, failing.id)
