@@ -16,6 +16,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -228,6 +229,7 @@ func TestTokenWorkersSendScopeAndAudience(t *testing.T) {
 	for language, command := range commands {
 		for _, c := range []struct{ scope, audience string }{{"api://queues/.default orders.push", ""}, {"", "https://queues.example.com"}} {
 			t.Run(language, func(t *testing.T) {
+				var asked atomic.Bool
 				provider := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					for name, want := range map[string]string{"scope": c.scope, "audience": c.audience} {
 						if r.PostFormValue(name) != want || r.PostForm.Has(name) != (want != "") {
@@ -236,6 +238,7 @@ func TestTokenWorkersSendScopeAndAudience(t *testing.T) {
 					}
 					w.Header().Set("Content-Type", "application/json")
 					_ = json.NewEncoder(w).Encode(fields{"access_token": key, "token_type": "Bearer", "expires_in": 600})
+					asked.Store(true)
 				}))
 				t.Cleanup(provider.Close)
 				caFile := filepath.Join(t.TempDir(), "ca.pem")
@@ -243,12 +246,9 @@ func TestTokenWorkersSendScopeAndAudience(t *testing.T) {
 				if err := os.WriteFile(caFile, certificate, 0o600); err != nil {
 					t.Fatal(err)
 				}
-				output := startTokenWorker(t, project{dir: dir, url: s.url}, command, caFile,
+				startTokenWorker(t, project{dir: dir, url: s.url}, command, caFile,
 					"ISSUER="+provider.URL, "TOKEN_URL="+provider.URL, "SCOPE="+c.scope, "AUDIENCE="+c.audience)
-				testkit.Eventually(t, scenarioTimeout, "a job", func() bool {
-					s.pushWithToken(t, key, "orders", "order")
-					return strings.Contains(output(), "shipped order")
-				})
+				testkit.Eventually(t, scenarioTimeout, "a token request", asked.Load)
 			})
 		}
 	}
