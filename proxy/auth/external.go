@@ -64,6 +64,13 @@ func (v *Verifier) parseWithKnownKeys(i *plans.Issuer, src *source, token string
 	return s, nil
 }
 
+// MeetsRequiredClaim tests a claim that single sign-on requires, as a rule's condition would. Its settings have only strings, so "true"
+// and "false" also stand for the booleans.
+func MeetsRequiredClaim(name, want string, claim any) bool {
+	has := func(value any) bool { return plans.ClaimCondition{Claim: []string{name}, Value: value}.MetBy(claim) }
+	return has(want) || want == "true" && has(true) || want == "false" && has(false)
+}
+
 func validSubject(i *plans.Issuer, subject string) bool {
 	return subject != "" && len(i.Name)+1+len(subject) <= wire.MaxNameBytes && !strings.ContainsFunc(subject, isControl)
 }

@@ -19,7 +19,7 @@ import (
 
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -210,17 +210,11 @@ func (p tenantProvider) checkToken(token *oidc.IDToken) (code string, err error)
 		return "sso_provider", publicError("the ID token has no usable subject")
 	}
 	for name, want := range p.RequiredClaims {
-		if !meetsRequirement(name, want, claims[name]) {
+		if !auth.MeetsRequiredClaim(name, want, claims[name]) {
 			return "sso_denied", publicError(fmt.Sprintf("the ID token lacks the required value of the claim %q", name))
 		}
 	}
 	return "", nil
-}
-
-// meetsRequirement tests a required claim. The settings have only strings, so "true" and "false" also stand for the booleans.
-func meetsRequirement(name, want string, claim any) bool {
-	has := func(value any) bool { return plans.ClaimCondition{Claim: []string{name}, Value: value}.MetBy(claim) }
-	return has(want) || want == "true" && has(true) || want == "false" && has(false)
 }
 
 // publicError is a cause that quotes no response.
