@@ -1,7 +1,7 @@
 import { encode, encodePayload } from './codec.js';
 import { QueengateError } from './errors.js';
 import { checkOptions, signalOf } from './options.js';
-import { target, type TypedQueue } from './transaction.js';
+import { type NoInfer, target, type TypedQueue } from './transaction.js';
 import { type Call, type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 import { resource } from './write-order.js';

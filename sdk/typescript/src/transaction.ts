@@ -35,6 +35,9 @@ function committed({ results = [] }: wire.TransactionResult): TransactionResult 
   return skipped.length > 0 ? { alreadyDone: false, skipped } : { alreadyDone: false };
 }
 
+/** `T`, in a place from which it is not inferred. TypeScript has this type built in only since 5.4. */
+export type NoInfer<T> = [T][T extends unknown ? 0 : never];
+
 /** A `Queue<T>`. Importing that class would form a cycle, because its messages start transactions. */
 export interface TypedQueue<T> {
   readonly name: string;

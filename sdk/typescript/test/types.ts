@@ -1,5 +1,5 @@
 // The compiler checks this file, and nothing runs it. TestTypeScript also compiles it against the packed declarations.
-import type { Handler, Message, Queengate, ScheduleConfig } from '../src/index.js';
+import type { Handler, Message, Queengate, Queue, ScheduleConfig } from '../src/index.js';
 
 interface Mail {
   template: 'receipt' | 'report';
@@ -63,3 +63,5 @@ export function aPlainObjectIsAMessage(handler: Handler<Mail>): Message {
   handler(message);
   return message;
 }
+
+export const pushAny = <T>(qg: Queengate, queue: Queue<T>, data: T) => qg.transaction((tx) => tx.push(queue, data));

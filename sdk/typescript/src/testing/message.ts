@@ -8,7 +8,7 @@ import type { Lock } from '../lock.js';
 import type { Message } from '../message.js';
 import { checkOptions } from '../options.js';
 import type { TimerOptions } from '../timers.js';
-import { target, Transaction, type TypedQueue } from '../transaction.js';
+import { type NoInfer, target, Transaction, type TypedQueue } from '../transaction.js';
 
 /** One call of a `Transaction`, with its arguments and options. `data` and `value` are in their JSON form. */
 export interface Write extends PushOptions {
