@@ -107,3 +107,33 @@ test("a queue's typed options stay, and its range errors name the label and unit
     options: { retryLimit: 7, leaseTime: 17, namespace: '' },
   });
 });
+
+test("a webhook's event that the form does not offer is not counted as one that it does", async ({
+  ui,
+  tenant,
+  server,
+}) => {
+  const hooks = `/clusters/${tenant.slug}/webhooks`;
+  const hook = { url: 'https://hooks.test/a', active: false, events: ['statement.issued'] };
+  const { id } = await server.admin<{ id: string }>('POST', hooks, hook);
+  await ui.open('webhooks/detail', { id });
+  await ui.click('Edit');
+  await expect(ui.field('statement.issued')).toBeChecked();
+  for (const box of await ui.dialog.getByRole('checkbox').all()) await box.check();
+  await ui.save('Save', { 'key.expiring': false });
+  const { events } = await server.admin<{ events: string[] }>('GET', `${hooks}/${id}`);
+  expect(events).toContain('statement.issued');
+  expect(events).not.toContain('key.expiring');
+});
+
+test('after a save, the notification form follows the stored choices again', async ({ ui, tenant, server }) => {
+  await ui.open('notifications');
+  await ui.submit('Save', { 'Problems in my clusters': false });
+  await ui.expectToast('Notifications saved');
+  await expect(ui.field('Problems in my clusters')).not.toBeChecked();
+  const headers = { Origin: server.gateway_url, 'X-Queen-Act-Cluster': tenant.slug };
+  await expect(
+    await ui.page.request.patch('/api/console/notifications', { data: { problems: true }, headers }),
+  ).toBeOK();
+  await expect(ui.field('Problems in my clusters')).toBeChecked();
+});
