@@ -72,6 +72,9 @@ func (a *app) listCosts(ctx context.Context, c *control.Client, asCSV bool) erro
 	if err != nil {
 		return err
 	}
+	if len(totals) == 0 {
+		a.notef("No tenant has had a plan with a price this month.")
+	}
 	if asCSV {
 		return a.printCSV(func() ([]byte, error) { return costsCSV(totals) })
 	}

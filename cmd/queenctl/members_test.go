@@ -96,7 +96,7 @@ func TestMembersNeedTheirOwnScope(t *testing.T) {
 	op := newCLI(t)
 	admin := op.asTenant("--scopes", "admin,keys")
 	file := admin.members("{email: ann@$.example.com, role: admin}")
-	file.exits(1, "diff -f -", "needs the scope members")
+	file.exits(1, "diff -f -", "needs the scope members", "--skip members")
 	file.prints("No changes.", "diff", "-f", "-", "--skip", "members")
 	admin.fails("yours lacks the scope members", "keys", "create", op.cluster, "more", "--scopes", "members")
 	op.fails("cannot be combined with the scope members", "keys", "create", op.cluster, "x", "--scopes", "members,produce", "--only-produce", "a")

@@ -167,6 +167,7 @@ func notFound(cluster uuid.UUID) error {
 			"the operator can look it up. Otherwise it was for another cluster, was not refused (a broker's 404 is no refusal), " +
 			"is over 24 hours old, or was left out by sampling."
 	}
+	text += " Errors of logins and of the console and admin APIs are not kept."
 	return wire.Errorf(wire.NotFound, "%s %s", text, samplingRule)
 }
 

@@ -121,11 +121,12 @@ func (d *differ) asTenant(ctx context.Context, f *File) error {
 		return err
 	}
 	if other := f.beyond(own.Cluster); other != nil {
-		advice := "which --cluster " + own.Cluster + " selects"
 		if f.bySlug[own.Cluster] == nil {
-			advice = "which an entry without a slug describes"
+			return other.errorf("", "this credential is for cluster %s, which an entry without a slug describes; "+
+				"anything else needs an operator key", own.Cluster)
 		}
-		return other.errorf("", "needs an operator key; this credential is for the queues, schedules and keys of %s, %s", own.Cluster, advice)
+		return other.errorf("", "needs an operator key; this credential is for the queues, schedules and keys of %s, "+
+			"which --cluster %[1]s selects", own.Cluster)
 	}
 	return d.diffContents(ctx, f.bySlug[own.Cluster], currentTerms(own))
 }

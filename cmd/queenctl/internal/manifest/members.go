@@ -3,7 +3,9 @@ package manifest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
@@ -54,7 +56,11 @@ func (d *differ) diffMembers(ctx context.Context, c *clusterSpec, t terms) (err 
 	}
 	var people clusterMembers
 	if !t.isNew {
-		if people, err = d.loadMembers(ctx, c.name); err != nil {
+		people, err = d.loadMembers(ctx, c.name)
+		if status(err) == http.StatusForbidden {
+			err = fmt.Errorf("%w; '--skip members' leaves them out", err)
+		}
+		if err != nil {
 			return trouble(c.wrap("members", err))
 		}
 	}
