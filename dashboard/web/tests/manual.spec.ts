@@ -181,5 +181,7 @@ test('every page is served as Markdown, and can be reached from /llms.txt', asyn
   const pages = [...index.matchAll(/href="(\/docs\/(?:api|guides\/[\w-]+|reference\/[\w-]+))["#]/g)];
   expect(pages.length).toBeGreaterThan(50);
   for (const [, page] of pages) expect(texts.get('/llms.txt')).toContain(`(${page}.md)`);
-  expect(texts.get('/docs/api.md')).toMatch(/`POST \/api\/v1\/push`[^#]*- `items` \(array of object, required\)[^#]* {2}- `queue`/);
+  expect(texts.get('/docs/api.md')).toMatch(
+    /`POST \/api\/v1\/push`[^#]*- `items` \(array of object, required\)[^#]* {2}- `queue`/,
+  );
 });

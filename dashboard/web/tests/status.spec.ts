@@ -109,7 +109,7 @@ test('a failing webhook of the operator needs attention', async ({ operator: ui,
   const { id } = await server.admin<{ id: string }>('POST', '/webhooks', { url: 'https://localhost:1/secret' });
   await server.admin('POST', `/webhooks/${id}/test`);
   await ui.open('admin');
-  await ui.follow('The operator webhook to localhost:1 is failing');
+  await ui.follow(`The operator webhook ${id.slice(0, 8)} to localhost:1 is failing`);
   await expect(ui.main).toContainText('has failed. The last one ended with');
   await server.admin('DELETE', `/webhooks/${id}`);
 });

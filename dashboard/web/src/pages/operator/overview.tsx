@@ -94,7 +94,11 @@ function Attention({ cells }: Pick<Activity, 'cells'>) {
   const webhooks = useQuery<List<Webhook>>(admin`/webhooks`, maintenanceInterval).data?.items ?? [];
   const found = [...cellFindings(cells)];
   for (const { id, url } of webhooks.filter((w) => w.active && w.failing_since))
-    found.push(['bad', `The operator webhook to ${hostOf(url)} is failing`, href('admin/webhooks/detail', { id })]);
+    found.push([
+      'bad',
+      `The operator webhook ${id.slice(0, 8)} to ${hostOf(url)} is failing`,
+      href('admin/webhooks/detail', { id }),
+    ]);
   for (const f of query.data?.items ?? []) found.push([toneOf(f), `${f.cluster}: ${textOf(f)}`, linkOf(f)]);
   if (query.data?.next) found.push(['warn', 'There are more findings. Show all', href('admin/findings')]);
   return (
