@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/testkit/stack"
+	"github.com/queengate/queengate/wire"
 )
 
 // members is config for a file without a slug that has these members.
@@ -99,7 +100,8 @@ func TestMembersNeedTheirOwnScope(t *testing.T) {
 	file.exits(1, "diff -f -", "needs the scope members", "--skip members")
 	file.prints("No changes.", "diff", "-f", "-", "--skip", "members")
 	admin.fails("yours lacks the scope members", "keys", "create", op.cluster, "more", "--scopes", "members")
-	op.fails("cannot be combined with the scope members", "keys", "create", op.cluster, "x", "--scopes", "members,produce", "--only-produce", "a")
+	op.fails("cannot be combined with the scope members",
+		"keys", "create", op.cluster, "x", "--scopes", "members,produce", "--only-produce", "a")
 
 	op.config("clusters: [{slug: $, members: [{email: ann@$.example.com, role: admin}]}]").converges("--yes")
 	admin.members("{email: ann, role: admin}").fails("want one email address", "diff", "-f", "-")
@@ -127,6 +129,28 @@ func TestAnAccountThatAKeyInvitedGainsNoOtherCluster(t *testing.T) {
 	other := op.cluster + "-prod"
 	op.ok("clusters", "create", other, "--tenant", op.cluster, "--plan", "pro")
 	op.fails("may know this account's password", "users", "grant", "ann@"+op.cluster+".example.com", other, "admin")
+}
+
+func TestAKeyCannotDemoteAnOwner(t *testing.T) {
+	t.Parallel()
+	op := newCLI(t)
+	boss := "boss@" + op.cluster + ".example.com"
+	for _, email := range []string{boss, "other@" + op.cluster + ".example.com"} {
+		op.ok("users", "create", email, "--tenant", op.cluster)
+		op.ok("users", "grant", email, op.cluster, "admin")
+	}
+	op.ok("owners", "add", boss, op.cluster)
+	ci := op.asTenant("--scopes", "keys,members")
+	ci.with("clusters: [{ignore_unlisted: [members], members: [{email: "+boss+", role: viewer}]}]").
+		fails("an owner is an admin of every cluster", "apply", "-f", "-", "--yes")
+	api, err := ci.app(nil, nil, nil).adminOrTenant()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := api.Invite(t.Context(), "", wire.InviteCreate{Email: boss, Role: "viewer"}); err == nil {
+		t.Error("an invitation demotes an owner who cannot log in yet")
+	}
+	op.prints(boss, "owners", "list", op.cluster)
 }
 
 func TestANewPlanWithoutFeaturesIsWarnedOf(t *testing.T) {

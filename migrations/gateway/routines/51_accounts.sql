@@ -30,13 +30,15 @@ AS $$
     SELECT EXISTS (SELECT FROM queengate.tenant_owners WHERE user_id = p_user)
 $$;
 
--- actor_is_tenant_user reports whether the transaction acts for a user who is not an operator.
+-- actor_is_tenant_user reports whether the transaction acts for a user who is not an operator, or for a cluster's API key.
 CREATE OR REPLACE FUNCTION queengate.actor_is_tenant_user() RETURNS boolean
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT current_setting('queengate.actor', true) IS NOT DISTINCT FROM 'user'
         AND NOT EXISTS (SELECT FROM queengate.users WHERE is_operator AND id::text = current_setting('queengate.actor_id', true))
+        OR current_setting('queengate.actor', true) IS NOT DISTINCT FROM 'api_key' AND EXISTS (SELECT FROM queengate.api_keys
+            WHERE id = substring(current_setting('queengate.actor_id', true) FROM '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$')::uuid)
 $$;
 
 CREATE OR REPLACE FUNCTION queengate.administers(p_user uuid, p_cluster uuid) RETURNS boolean

@@ -34,6 +34,8 @@ BEGIN
             (VALUES ('members', 'users'), ('audit', 'audit'), ('audit:tenant', 'audit'), ('usage', 'usage'), ('billing', 'usage'))
                 s (granted, needed)
         WHERE k.id::text = v_actor AND granted = ANY (p_scopes) AND needed <> ALL (k.scopes);
+    ELSIF queengate.tenant_key(v_actor::uuid) IS NOT NULL THEN
+        RETURN;
     ELSIF 'billing' = ANY (p_scopes) AND NOT queengate.manages_billing(v_actor::uuid) THEN
         v_refusal := 'only someone who may read statements can create or rotate a key with the scope billing';
     ELSIF 'audit:tenant' = ANY (p_scopes) AND NOT queengate.administers_tenant(v_actor::uuid) THEN
