@@ -58,7 +58,8 @@ func TestEphemeralRoutesWorkThroughAnyBroker(t *testing.T) {
 	a, b, c := ephemeralCell(t)
 	b.ephemeral("POST configure", `{"queue":"q","options":{"ttlSeconds":99}}`, 201, `"ttlSeconds":99`)
 	b.ephemeral("POST configure", `{"queue":"q","options":{"retryLimit":9,"policy":"dropOldest"}}`, 201, `"retryLimit":9`)
-	b.ephemeral("POST configure", `{"queue":"q","options":{"retryLimit":null,"policy":null}}`, 201, `"retryLimit":5`)
+	b.ephemeral("POST configure", `{"queue":"q","options":{"retryLimit":null,"policy":null}}`, 201, `"retryLimit":9`)
+	b.ephemeral("POST configure", `{"queue":"q","options":{"retryLimit": "default","policy":"default"}}`, 201, `"retryLimit":5`)
 	c.ephemeral("POST configure", `{"queue":"q","options":{"maxLength":2}}`, 201, `"maxLength":2,"policy":"reject","ttlSeconds":99`)
 	large := `{"n": 1e999, "s":"<` + strings.Repeat("x", 2<<20) + `"}`
 	b.ephemeral("POST push", `{"Queue":"q","partition":"a b","messages":[{"payload":`+large+`}]}`, 201, `{"pushed":1}`)

@@ -1,6 +1,7 @@
 package ephemeral
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/queengate/queengate/wire"
@@ -15,15 +16,16 @@ func (q *queue) group(name string) *group {
 	return nil
 }
 
-// join returns the named group, subscribing it if it is new. Idle groups give way if there is no room for it.
+// join returns the named group, subscribing it if it is new. At a limit of the queue or the plan, it takes the place of
+// an idle group, which needs no further memory.
 func (q *queue) join(name string, limit *int64) (*group, error) {
 	if g := q.group(name); g != nil {
 		g.usedAt = q.lastUsed
 		return g, nil
 	}
-	for err := q.reserveGroup(limit); err != nil; err = q.reserveGroup(limit) {
-		idle := q.longestIdleGroup()
-		if idle == nil {
+	if err := q.reserveGroup(limit); err != nil {
+		idle := cmp.Or(q.longestIdleGroup(false), q.longestIdleGroup(true))
+		if idle == nil || wire.AsError(err).Code != wire.EphemeralQuotaExceeded { // other tenants can fill the broker
 			return nil, err
 		}
 		q.removeGroup(idle)
@@ -33,6 +35,7 @@ func (q *queue) join(name string, limit *int64) (*group, error) {
 	for _, p := range q.partitions {
 		p.cursors = append(p.cursors, cursor{next: p.head})
 	}
+	q.charge(q.size().usage())
 	return g, nil
 }
 
@@ -45,12 +48,12 @@ func (q *queue) reserveGroup(limit *int64) error {
 }
 
 // longestIdleGroup returns the group that has been unused for longest, and at least for the idle time, or nil. A group is in use
-// while it waits for a message or holds a lease.
-func (q *queue) longestIdleGroup() (idle *group) {
+// while it waits for a message or holds a lease, and unless withBacklog is set, while it has pending messages.
+func (q *queue) longestIdleGroup(withBacklog bool) (idle *group) {
 	cutoff := q.lastUsed.Add(-q.tenant.service.cfg.IdleTime)
 	for _, g := range q.groups {
-		hasLease := func(p *partition) bool { return len(p.cursors[g.index].leases) > 0 }
-		if g.usedAt.Before(cutoff) && len(g.waiters) == 0 && !slices.ContainsFunc(q.partitions, hasLease) {
+		inUse := func(p *partition) bool { return len(p.cursors[g.index].leases) > 0 || !withBacklog && p.pending(g) > 0 }
+		if g.usedAt.Before(cutoff) && len(g.waiters) == 0 && !slices.ContainsFunc(q.partitions, inUse) {
 			idle, cutoff = g, g.usedAt
 		}
 	}
@@ -74,5 +77,4 @@ func (q *queue) removeGroup(g *group) {
 		p.cursors = slices.Delete(p.cursors, g.index, g.index+1)
 		q.trim(p)
 	}
-	q.charge(q.size().usage())
 }

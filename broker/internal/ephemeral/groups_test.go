@@ -30,7 +30,7 @@ func TestAtTheLimitTheLongestIdleGroupGivesWay(t *testing.T) {
 		f.pop("auto", 1)
 		f.settle("acking", "a", false)
 		f.want(f.pop("new0", 1), "a")
-		f.want(fmt.Sprint(q.group("dead0") == nil, q.group("dead1") == nil), "true false")
+		f.want(fmt.Sprint(q.group("dead0") == nil, q.group("dead1") == nil, q.group("dead2") == nil), "false true false") // dead0 has a retry
 		for i := 1; i < maxGroups-4; i++ {
 			f.want(f.pop(fmt.Sprint("new", i), 1), "a")
 		}
@@ -56,5 +56,21 @@ func TestAnIdleGroupGivesWayToThePlansMemoryLimit(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		f.want(f.pop("new", 1), "m")
 		f.want(len(f.queues["q"].groups), "5")
+	})
+}
+
+func TestANewGroupDisplacesOneGroupAndPrefersOneWithoutABacklog(t *testing.T) {
+	withFixture(t, wire.EphemeralOptions{}, func(f *fixture) {
+		for i := range 4 {
+			f.pop(fmt.Sprint("behind", i), 1)
+		}
+		time.Sleep(time.Second)
+		f.push("p", strings.Repeat("m ", 10_000))
+		f.pop("auto", 10_000)
+		time.Sleep(6 * time.Minute)
+		f.grants.EphemeralBytes = new(int64(1)) // a downgrade, which no removal can satisfy
+		f.want(f.pop("new", 1), "m")
+		f.want(fmt.Sprint(len(f.queues["q"].groups), f.queues["q"].group("auto") == nil), "5 true")
+		f.want(f.pop("behind0", 1), "m")
 	})
 }

@@ -78,7 +78,7 @@ export function EphemeralQueues() {
 function Configure({ existing }: { existing?: Queue }) {
   async function save(values: Values) {
     const queue = existing?.queue ?? values.text('queue');
-    const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name) ?? null]));
+    const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name) ?? 'default']));
     const options = { ...numbers, policy: values.text('policy') };
     await saveShown<Queue, unknown>({
       url: listURL + path`/${queue}`,
