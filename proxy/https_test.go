@@ -73,6 +73,7 @@ func TestTLSThatEndsAtATrustedHTTPLoadBalancer(t *testing.T) {
 	} {
 		w.ask(w.push(aPush, client, "Forwarded: "+forwarded)).want(t, status)
 	}
+	w.dialTLS().roundTrip(w.push(aPush, client, "Forwarded: for=192.0.2.1;proto=http")).want(t, 201)
 	w.ask(w.push(aPush, client, "Forwarded: proto=https", "X-Forwarded-Proto: http")).want(t, 400)
 }
 

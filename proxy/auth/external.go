@@ -65,9 +65,9 @@ func (v *Verifier) parseWithKnownKeys(i *plans.Issuer, src *source, token string
 }
 
 // MeetsRequiredClaim tests a claim that single sign-on requires, as a rule's condition would. Its settings have only strings, so "true"
-// and "false" also stand for the booleans.
-func MeetsRequiredClaim(name, want string, claim any) bool {
-	has := func(value any) bool { return plans.ClaimCondition{Claim: []string{name}, Value: value}.MetBy(claim) }
+// and "false" also stand for the booleans. A string must match as a whole, whatever the claim's name.
+func MeetsRequiredClaim(want string, claim any) bool {
+	has := func(value any) bool { return plans.ClaimCondition{Value: value}.MetBy(claim) }
 	return has(want) || want == "true" && has(true) || want == "false" && has(false)
 }
 

@@ -115,12 +115,12 @@ func TestConditionsOfRules(t *testing.T) {
 func TestARequiredClaimAlsoMatchesBooleans(t *testing.T) {
 	t.Parallel()
 	for _, claim := range []any{true, "true", []any{false, true}} {
-		if !MeetsRequiredClaim("staff", "true", claim) {
+		if !MeetsRequiredClaim("true", claim) {
 			t.Errorf("%#v is refused", claim)
 		}
 	}
-	for _, claim := range []any{false, "false", "TRUE", 1.0, nil, map[string]any{"true": true}} {
-		if MeetsRequiredClaim("staff", "true", claim) {
+	for _, claim := range []any{false, "false", "true enough", "TRUE", 1.0, nil, map[string]any{"true": true}} {
+		if MeetsRequiredClaim("true", claim) {
 			t.Errorf("%#v is accepted", claim)
 		}
 	}

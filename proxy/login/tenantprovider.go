@@ -210,7 +210,7 @@ func (p tenantProvider) checkToken(token *oidc.IDToken) (code string, err error)
 		return "sso_provider", publicError("the ID token has no usable subject")
 	}
 	for name, want := range p.RequiredClaims {
-		if !auth.MeetsRequiredClaim(name, want, claims[name]) {
+		if !auth.MeetsRequiredClaim(want, claims[name]) {
 			return "sso_denied", publicError(fmt.Sprintf("the ID token lacks the required value of the claim %q", name))
 		}
 	}

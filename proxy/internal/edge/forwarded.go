@@ -153,7 +153,8 @@ func isInternal(a netip.Addr) bool {
 }
 
 // forwardedScheme returns the scheme that the outermost proxy reports, in lower case, or "". X-Forwarded-Proto comes first. Proxies
-// append to Forwarded, so there it is in the last element that is not about a further one of proxies.
+// append to Forwarded, so there it is in the last element that is not about a further one of proxies. That header may be a client's own,
+// or describe a hop behind a TLS terminator, so it counts only if it says https.
 func forwardedScheme(h *fasthttp.RequestHeader, proxies trustedProxies) string {
 	schemes := listHeader(h, fasthttp.HeaderXForwardedProto)
 	if len(schemes) > 0 {
@@ -167,7 +168,10 @@ func forwardedScheme(h *fasthttp.RequestHeader, proxies trustedProxies) string {
 			break
 		}
 	}
-	return strings.ToLower(scheme)
+	if strings.EqualFold(scheme, "https") {
+		return "https"
+	}
+	return ""
 }
 
 // Exposed reports whether a request crossed a network without TLS. It believes an internal proxy about the scheme even
