@@ -241,19 +241,19 @@ func (s *Service) Get(cluster uuid.UUID, name string, withPayload bool) (found w
 }
 
 // RunNow pushes a schedule's message once, even while it is paused. Its ticks and its last result stay as they are.
-// Runs with the same key, a UUID of version 7, have the same transaction id. The key may be uuid.Nil.
+// Runs with the same key, a UUID of version 7, have the same transaction id if the key is from the last day. It may be uuid.Nil.
 func (s *Service) RunNow(g Gateway, c *plans.Cluster, name string, key uuid.UUID) (wire.ScheduleRun, error) {
 	found, err := s.Get(c.ID, name, true)
 	if err != nil {
 		return wire.ScheduleRun{}, err
 	}
 	// The id has the form of a tick's, which handlers may parse. Only its fraction of a second sets it apart.
-	now := time.Now().UTC()
-	if key != uuid.Nil {
-		micros := time.Duration(binary.BigEndian.Uint16(key[14:])%1000) * time.Microsecond // the key's time has only milliseconds
-		now = time.Unix(key.Time().UnixTime()).Add(micros).UTC()
+	now, layout := time.Now().UTC(), "2006-01-02T15:04:05.000000Z"
+	if made := time.Unix(key.Time().UnixTime()); key != uuid.Nil && now.Sub(made).Abs() < 24*time.Hour {
+		random := time.Duration(binary.BigEndian.Uint32(key[12:])) % time.Millisecond // the key's time has only milliseconds
+		now, layout = made.Add(random).UTC(), "2006-01-02T15:04:05.000000000Z"
 	}
-	id := "schedule:" + name + ":" + now.Format("2006-01-02T15:04:05.000000Z")
+	id := "schedule:" + name + ":" + now.Format(layout)
 	if e := g.Push(c, Tick{Queue: found.Queue, Partition: found.Partition, TransactionID: id, Payload: found.Payload, Time: now}); e != nil {
 		return wire.ScheduleRun{}, e
 	}
