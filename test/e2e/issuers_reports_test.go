@@ -108,7 +108,7 @@ func editsOfRulesAreAudited(w *issuerTenant) {
 	const github = `repo:acme@1234/orders@5678:ref:refs/tags/v1.2.0 "\`
 	restricted := rule(github)
 	restricted["only"] = m{"consume": []string{"a"}}
-	w.put(m{"rules": []m{rule("kept"), rule("ann@example.com")}})
+	w.put(m{"rules": []m{rule("kept"), rule("ann@corp")}})
 	w.put(m{"rules": []m{restricted, rule("kept")}})
 	entries := w.op.get("/audit?action=issuer_set&tenant="+w.cluster.slug).has(`{"items": [
 		{"meta": {"rules_added": [{"value": %q, "roles": ["viewer"], "only": {"consume": ["a"]}}], "rules_removed": [{"claim": "sub"}]}},

@@ -9,7 +9,7 @@ AS $$
         FROM jsonb_array_elements(p_rules) WITH ORDINALITY r (stored, n), coalesce(stored -> 'extended', stored) AS rule ORDER BY n)
 $$;
 
--- audited_rules returns the rules of p_rules that p_others lacks. The audit log cannot be erased, so a string with an email address is
+-- audited_rules returns the rules of p_rules that p_others lacks. The audit log cannot be erased, so a string with an email address or its start is
 -- replaced by the start of its hash.
 CREATE OR REPLACE FUNCTION queengate.audited_rules(p_rules jsonb, p_others jsonb) RETURNS jsonb
 LANGUAGE sql IMMUTABLE
@@ -19,7 +19,7 @@ AS $$
         SELECT coalesce(jsonb_agg(rule ORDER BY n), '[]')
         FROM unnest(queengate.given_rules(p_rules)) WITH ORDINALITY r (rule, n)
         WHERE rule NOT IN (SELECT unnest(queengate.given_rules(p_others))))
-    SELECT string_agg(CASE WHEN part[1] !~ '[^"]@[^@/: ]+[.]' THEN part[1]
+    SELECT string_agg(CASE WHEN part[1] !~ '[^"]@[^@/: ]+[.]|@[^/:]*$' THEN part[1]
             ELSE format('"(email address %s)"', left(encode(sha256(convert_to(part[1]::jsonb #>> '{}', 'UTF8')), 'hex'), 8)) END,
         '' ORDER BY n)::jsonb
     FROM changed, regexp_matches(list::text, '"(?:[^"\\]|\\.)*"|[^"]+', 'g') WITH ORDINALITY p (part, n) -- strings, and the text between
