@@ -22,7 +22,7 @@ type contextSummary struct {
 
 func (c *config) summary(name string) contextSummary {
 	t := c.Contexts[name]
-	return contextSummary{name, name == c.Current, cmp.Or(t.URL, t.AdminURL), t.hasKey(), t.OperatorKey != ""}
+	return contextSummary{name, name == c.current(), cmp.Or(t.URL, t.AdminURL), t.hasKey(), t.OperatorKey != ""}
 }
 
 func (a *app) contextNames(context.Context) ([]string, error) {

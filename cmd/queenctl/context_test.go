@@ -124,3 +124,18 @@ func TestConcurrentContextsAreAllSaved(t *testing.T) {
 		t.Errorf("%d of 16 contexts were saved", len(saved))
 	}
 }
+
+func TestTheUsersFirstContextTakesOverFromThatOfUp(t *testing.T) {
+	t.Parallel()
+	c := offlineCLI(t)
+	c.env["QUEENCTL_CONFIG"] = c.file("contexts: {up: {url: 'http://127.0.0.1:8080'}}")
+	wantURL := func(want string) {
+		t.Helper()
+		if got, err := c.app(nil, nil, nil).target(); err != nil || got.URL != want {
+			t.Errorf("got %s, %v, want %s", got.URL, err, want)
+		}
+	}
+	wantURL("http://127.0.0.1:8080")
+	c.ok("context", "set", "prod", "--url", "https://queues.example.com")
+	wantURL("https://queues.example.com")
+}

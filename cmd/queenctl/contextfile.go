@@ -146,6 +146,14 @@ func copyComments(to, from *yaml.Node) {
 	}
 }
 
+// current returns the name of the context to use, or "". Until one is chosen, it is that which `queengate up` has saved.
+func (c *config) current() string {
+	if _, saved := c.Contexts["up"]; saved {
+		return cmp.Or(c.Current, "up")
+	}
+	return c.Current
+}
+
 func (c *config) names() []string { return slices.Sorted(maps.Keys(c.Contexts)) }
 
 func (c *config) require(name string) error {

@@ -127,7 +127,7 @@ func (a *app) target() (target, error) {
 		if err != nil {
 			return target{}, err
 		}
-		if name = cmp.Or(name, cfg.Current); name != "" {
+		if name = cmp.Or(name, cfg.current()); name != "" {
 			if err := cfg.require(name); err != nil {
 				return target{}, err
 			}

@@ -19,7 +19,7 @@ import (
 
 // printBanner prints the addresses and an example. Output that is not a terminal may be a service's log, so it gets the
 // password and the key only when they are new.
-func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, hasContext bool, took time.Duration) {
+func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, contexts string, took time.Duration) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nQueengate is ready (%.1f s)\n\n", took.Seconds())
 	terminal := isTerminal(w)
@@ -47,6 +47,7 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, hasContext bool,
 		{"operators", c.OpsURL},
 		{"demo key", key},
 		{"more", dir.Path(credentialsFile)},
+		{"contexts", contexts},
 		{"note", incompleteBuildNote()},
 	} {
 		if line[1] != "" {
@@ -54,7 +55,7 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, hasContext bool,
 		}
 	}
 	if !c.keyOutdated {
-		writeExample(&b, dir, hasContext)
+		writeExample(&b, dir, contexts != "")
 	}
 	// A terminal that is gone is no reason to stop serving.
 	_, _ = io.WriteString(w, b.String())
@@ -70,7 +71,7 @@ func writeExample(b *strings.Builder, dir *datadir.Dir, hasContext bool) {
 	queenctl := shellWord(queenctlPath())
 	b.WriteString("\n  try it in another terminal; Ctrl-C stops the worker\n\n")
 	if !hasContext {
-		fmt.Fprintf(b, "%s context import %s &&\n", queenctl, shellWord(dir.Path(credentialsFile)))
+		fmt.Fprintf(b, "%s context import %s up &&\n", queenctl, shellWord(dir.Path(credentialsFile)))
 	}
 	const queue = "queengate-sample" // a name that no application would choose
 	fmt.Fprintf(b, "%s push %s '{\"n\": 1}' &&\n", queenctl, queue)

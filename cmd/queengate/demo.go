@@ -40,26 +40,27 @@ func issueViewerToken(ctx context.Context, pool *pgxpool.Pool, tenant uuid.UUID)
 	return jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(private)
 }
 
-// saveFirstContext writes queenctl's file of contexts unless there is one, as `queenctl context import` would. It reports whether the
-// file now has only these contexts, so that queenctl is certain to call this server.
-func saveFirstContext(c *credentials) bool {
+// saveFirstContext writes queenctl's file of contexts unless there is one. It makes none current, so the first that the user saves
+// takes over. It returns the file's path if it now has only these contexts, so that queenctl is certain to call this server, and else "".
+func saveFirstContext(c *credentials) string {
 	path := os.Getenv("QUEENCTL_CONFIG")
 	if path == "" {
 		folder, err := os.UserConfigDir()
 		if err != nil {
-			return false
+			return ""
 		}
 		path = filepath.Join(folder, "queenctl", "config.yaml")
 	}
-	text := fmt.Appendf(nil, "current: local\ncontexts:\n  local:\n    url: %s\n    key: %s\n    operator_key: %s\n",
+	text := fmt.Appendf(nil, "contexts:\n  up:\n    url: %s\n    key: %s\n    operator_key: %s\n",
 		c.GatewayURL, c.APIKey, c.OperatorKey)
 	if c.ViewerToken != "" {
-		text = fmt.Appendf(text, "  local-viewer:\n    url: %s\n    key: %s\n    cluster: %s\n", c.GatewayURL, c.ViewerToken, c.Cluster)
+		text = fmt.Appendf(text, "  up-viewer:\n    url: %s\n    key: %s\n    cluster: %s\n", c.GatewayURL, c.ViewerToken, c.Cluster)
 	}
-	if saved, err := os.ReadFile(path); err == nil {
-		return bytes.Equal(saved, text)
+	saved, _ := os.ReadFile(path) // a missing file is created
+	if bytes.Equal(saved, text) || createPrivate(path, text) == nil {
+		return path
 	}
-	return createPrivate(path, text) == nil
+	return ""
 }
 
 func createPrivate(path string, text []byte) error {

@@ -95,9 +95,11 @@ func runUp(ctx context.Context, in *invocation) (ended error) {
 			return err
 		}
 		log.Info("ready", "dur_ms", time.Since(began).Milliseconds())
-		// A port that the system chose belongs to a test, and changes with each start.
-		hasContext := !strings.HasSuffix(c.HTTP, ":0") && saveFirstContext(u.creds)
-		printBanner(in.stdout, dir, u.creds, hasContext, time.Since(began))
+		var contexts string
+		if !strings.HasSuffix(c.HTTP, ":0") { // a port that the system chose belongs to a test, and changes with each start
+			contexts = saveFirstContext(u.creds)
+		}
+		printBanner(in.stdout, dir, u.creds, contexts, time.Since(began))
 		<-ctx.Done()
 		return nil
 	}))

@@ -116,7 +116,7 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		_, lines, _ := strings.Cut(in.Output(), "stops the worker")
 		lines = strings.Replace(lines, "-- cat", `-- sh -c 'cat; kill -INT $PPID'`, 1)
 		path := "PATH=" + buildQueenctl(t) + "/bin:" + os.Getenv("PATH")
-		out := paste(t, lines+"queenctl queues list --context local-viewer\n", path, "QUEENCTL_CONFIG="+t.TempDir()+"/config.yaml")
+		out := paste(t, lines+"queenctl queues list --context up-viewer\n", path, "QUEENCTL_CONFIG="+t.TempDir()+"/config.yaml")
 		for _, want := range []string{"queued", `{"n":`, "NAME"} {
 			if !strings.Contains(out, want) {
 				t.Errorf("got %s, want %s in it", out, want)
