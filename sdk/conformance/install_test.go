@@ -114,7 +114,10 @@ func TestInstallAndTestAnApplication(t *testing.T) {
 	}
 
 	t.Run("pytest", func(t *testing.T) { shell(t, "python3 -m pytest test_*.py # prints: 2 passed", pgtest.DSN(t)) })
-	t.Run("go test", func(t *testing.T) { shell(t, "go test # prints: PASS", "") })
+	if modules := readText(t, app.dir+"/go.mod"); strings.Contains(modules, "pgx") {
+		t.Errorf("the SDK alone has added the broker's modules:\n%s", modules)
+	}
+	t.Run("go test", func(t *testing.T) { shell(t, "sh queengate-go-*/install.sh engine; go test # prints: PASS", "") })
 }
 
 // vendoredProject installs the Go SDK in a module or workspace that vendors a library. "go list" fails like a build if the

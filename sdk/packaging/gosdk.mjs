@@ -9,7 +9,9 @@ const lines = (path) => readFileSync(path, 'utf8').trim().split('\n');
 
 const listed = lines('sdk/packaging/go-sources.txt');
 const sources = listed.filter((line) => !line.includes('@'));
-const modules = listed.filter((line) => line.includes('@')).map((line) => line.replace('@', ' '));
+const modules = listed.filter((line) => /^[^:]+@/.test(line)).map((line) => line.replace('@', ' '));
+// go.mod leaves these out, because it would raise the application's own versions of them.
+const engineModules = listed.filter((line) => line.startsWith('engine:')).map((line) => line.slice('engine:'.length));
 
 function goMod() {
   const header = lines('go.mod').filter((line) => /^(module|go) /.test(line));
@@ -17,7 +19,8 @@ function goMod() {
 }
 
 function goSum() {
-  const needed = lines('go.sum').filter((line) => modules.includes(line.replace(/(\/go\.mod)? h1:.*/, '')));
+  const all = [...modules, ...engineModules.map((module) => module.replace('@', ' '))];
+  const needed = lines('go.sum').filter((line) => all.includes(line.replace(/(\/go\.mod)? h1:.*/, '')));
   return `${needed.join('\n')}\n`;
 }
 
@@ -34,6 +37,7 @@ export async function goArchive(folder, version) {
     'GUIDE.md': guide('go-client'),
     'go.mod': goMod(),
     'go.sum': goSum(),
+    'engine-modules.txt': `${engineModules.join('\n')}\n`,
     'internal/version/archive.go': `package version\n\nfunc init() { archive = "${version}" }\n`,
   };
   const mtime = new Date('2020-01-01T00:00:00Z');

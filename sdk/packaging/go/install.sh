@@ -1,5 +1,6 @@
 #!/bin/sh
 # Adds the Queengate SDK in this script's folder to the Go module in the current folder. Outside a module it creates one.
+# With the argument "engine", it also adds the modules that engine/enginetest needs.
 set -eu
 workspace=$(go env GOWORK)
 export GOWORK=off # a workspace forbids -mod=mod
@@ -16,10 +17,16 @@ if [ ! -f go.mod ]; then
 	go mod init app
 fi
 go mod edit -replace "$module=$sdk"
+roots="$module/client $module/client/control $module/client/clienttest"
+if [ "${1:-}" = engine ]; then
+	roots="$roots $module/engine/enginetest"
+	# The SDK's go.mod gets the requirements, so that Go keeps any higher version that the project has.
+	go mod edit $(sed 's/^/-require=/' "$sdk/engine-modules.txt") "$sdk/go.mod"
+fi
 
 # Loading each package by name records its module in go.mod and go.sum. "go mod tidy" would record nothing until the
 # project imports the SDK, and "go get" would look for the SDK on the public module proxy.
-packages=$(go list -mod=mod -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "$module/client" "$module/client/control" "$module/client/clienttest" "$module/engine/enginetest")
+packages=$(go list -mod=mod -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' $roots)
 go list -mod=mod $packages >/dev/null
 
 # Go refuses to build while a vendor folder disagrees with go.mod. A folder without modules.txt belongs to another tool.
