@@ -51,7 +51,7 @@ type ClusterTokenCreate struct {
 // APIKeyCreate creates an API key.
 type APIKeyCreate struct {
 	Name         string       `json:"name" format:"label"`
-	Scopes       []string     `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload,keys,members,webhooks,audit,audit:tenant,usage,billing"`
+	Scopes       []string     `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload,keys,members,webhooks,audit,audit:tenant,usage,billing"` //nolint:lll // a tag cannot be wrapped
 	Only         *Restriction `json:"only,omitzero" doc:"Restricts the key to some queues and KV namespaces. Not with the admin scope."`
 	NotBefore    *time.Time   `json:"not_before,omitzero"`
 	ExpiresAt    *time.Time   `json:"expires_at,omitzero"`

@@ -14,7 +14,8 @@ import (
 )
 
 func (a *app) refusalCommand() *cobra.Command {
-	cmd := command(a.adminOrTenant, "refusal REQUEST_ID", "Explain why a request was refused", func(ctx context.Context, c *control.Client, args []string) error {
+	const summary = "Explain why a request was refused"
+	cmd := command(a.adminOrTenant, "refusal REQUEST_ID", summary, func(ctx context.Context, c *control.Client, args []string) error {
 		r, err := c.Refusal(ctx, args[0])
 		if err != nil {
 			return err
@@ -69,7 +70,8 @@ func limitRows(code wire.Code, l *wire.RefusedLimit) []row {
 
 func (a *app) listRefusalsCommand() *cobra.Command {
 	filter, limit := control.Filter{}, 50
-	cmd := command(a.adminOrTenant, "list", "List recent refusals, newest first", func(ctx context.Context, c *control.Client, _ []string) error {
+	const summary = "List recent refusals, newest first"
+	cmd := command(a.adminOrTenant, "list", summary, func(ctx context.Context, c *control.Client, _ []string) error {
 		refusals, err := newest(ctx, a, c.Refusals, filter, limit)
 		if err != nil {
 			return err

@@ -176,10 +176,11 @@ func (r *statusReport) rows() []row {
 			row{"Gateway:", fmt.Sprintf("%s, version %s, started %s", s.Gateway, s.Version, cell(s.StartedAt))},
 			row{"Service:", fmt.Sprintf("%s, %s, %s", count(s.Tenants, "tenant"), count(s.Clusters, "cluster"), count(s.Cells, "cell"))},
 			row{"Redis:", strings.ReplaceAll(s.Redis.State, "_", " ")},
-			row{},
-			row{"GATEWAY", "HOST", "STARTED", "VERSION"},
 		)
-		for _, g := range s.Running {
+		for i, g := range s.Running {
+			if i == 0 {
+				rows = append(rows, row{}, row{"GATEWAY", "HOST", "STARTED", "VERSION"})
+			}
 			rows = append(rows, row{g.ID, g.Host, g.StartedAt, cmp.Or(g.Version, "0.11.0 or earlier")})
 		}
 		rows = append(rows, row{}, row{"CELL", "BROKER", "STATE", "SPOOLED", "VERSION"})

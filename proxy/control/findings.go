@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// findingRoutes show all clusters to an operator, and its own to a tenant. They read what the monitor has stored, and send nothing to a broker.
+// findingRoutes show all clusters to an operator, and its own to a tenant. They read what the monitor has stored, and ask no broker.
 func findingRoutes() []route {
 	docs := map[string]string{"kind": "One of " + strings.Join(findingKinds, ", ") + ".", "severity": "critical or warning."}
 	return []route{

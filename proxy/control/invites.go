@@ -15,7 +15,10 @@ import (
 
 func inviteRoutes() []route {
 	return under("/clusters/{cluster}", scopeUsers, roleAdmin, []route{
-		{method: "GET", console: "/invites", summary: "List pending invitations", query: paged("q"), keyScope: "members", handler: noBody(listInvites)},
+		{
+			method: "GET", console: "/invites", summary: "List pending invitations", query: paged("q"), keyScope: "members",
+			handler: noBody(listInvites),
+		},
 		{
 			method: "POST", console: "/invites", summary: "Invite a member", status: http.StatusCreated, keyScope: "members",
 			handler: withBody(createInvite),

@@ -10,7 +10,10 @@ func memberRoutes() []route {
 	const member = "/members/{user}"
 	return under("/clusters/{cluster}", scopeUsers, roleAdmin, []route{
 		{method: "GET", console: "/members", summary: "List members", query: paged("q"), keyScope: "members", handler: noBody(listMembers)},
-		{method: "POST", console: "/members", summary: "Set the roles of a user of the tenant", keyScope: "members", handler: withBody(grantMember)},
+		{
+			method: "POST", console: "/members", summary: "Set the roles of a user of the tenant", keyScope: "members",
+			handler: withBody(grantMember),
+		},
 		{
 			method: "DELETE", console: "/members", summary: "Remove a member by email address, and list their API keys",
 			query:   removalChoices,

@@ -31,7 +31,8 @@ func getRefusal(c *call) (wire.Refusal, error) {
 		return r, err
 	}
 	if c.caller.ownRequestsOnly && (r.Key == nil || r.Key.ID != c.caller.key) {
-		return wire.Refusal{}, wire.Errorf(wire.Forbidden, "this request had another credential; use that, or an unrestricted key with the scope read")
+		return wire.Refusal{}, wire.Errorf(wire.Forbidden,
+			"this request had another credential; use that, or an unrestricted key with the scope read")
 	}
 	err = newAdvisor(c).Advise(c.ctx, &r)
 	return r, err
