@@ -109,7 +109,7 @@ export function Queues() {
 }
 
 function NewQueue() {
-  const { proposed: seconds, required, loading } = useRetentionRules();
+  const { proposed: seconds, required } = useRetentionRules();
   async function create(values: Values) {
     const queue = values.text('queue');
     const deletesCompleted = values.has('retention');
@@ -124,7 +124,7 @@ function NewQueue() {
     return 'Queue created';
   }
   return (
-    <FormDialog title="New queue" submit="Create queue" disabled={loading} onSubmit={create}>
+    <FormDialog title="New queue" submit="Create queue" onSubmit={create}>
       <Input
         name="queue"
         label="Name"
