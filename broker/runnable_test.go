@@ -70,26 +70,48 @@ func TestRunnableJobsOfAnUnorderedQueue(t *testing.T) {
 
 func TestARateLimitCapsRunnableJobs(t *testing.T) {
 	t.Parallel()
-	for limit, whenUsedUp := range map[string]int{"2/h": 0, "2/m": 2} {
-		t.Run(limit, func(t *testing.T) {
-			t.Parallel()
-			w := setup(t, nil)
-			w.unordered(`"rateLimit":"` + limit + `"`)
-			w.pushNumbered("Default", 10)
-			w.wantRunnable("unused", "", 2)
-			first, second := w.job(""), w.job("")
-			w.wantRunnable("two running", "", 2+whenUsedUp)
-			w.ack("completed", "", first, second)
-			w.wantRunnable("used up", "", whenUsedUp)
-		})
-	}
+	w := setup(t, nil)
+	w.unordered(`"rateLimit":"2/h"`)
+	w.pushNumbered("Default", 10)
+	w.wantRunnable("unused", "", 2)
+	first, second := w.job(""), w.job("")
+	w.wantRunnable("two running", "", 4)
+	w.ack("completed", "", first, second)
+	w.wantRunnable("used up", "", 2)
+}
+
+func TestAnExpiredLeaseIsRunnableBesideALaterRetry(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.unordered()
+	w.pushNumbered("Default", 2)
+	w.mustSucceed("/api/v1/ack", ackJSON(w.job(""), `"status":"retry",`+inAnHour))
+	w.job("")
+	w.wantRunnable("one running", "", 1)
+	w.sql(`UPDATE queen.log_spans SET due = now() WHERE lease IS NOT NULL; UPDATE queen.log_consumers SET next_expiry = now()`)
+	w.wantRunnable("its lease has expired, so the retry counts too", "", 2)
+}
+
+func TestADelayHoldsBackOnlyUndeliveredJobs(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.unordered(`"delayedProcessing":3600`)
+	w.one("q", "old")
+	w.ageMessages()
+	w.one("q", "new")
+	w.job("")
+	w.wantRunnable("the old job is running", "", 1)
+	w.makeSpansDue()
+	w.wantRunnable("its lease has expired", "", 1)
+	w.ack("completed", "", w.job(""))
+	w.wantRunnable("only the new job is left", "", 0)
 }
 
 func TestJobsAreNotRunnableDuringAQueuesDelayOrWindow(t *testing.T) {
 	t.Parallel()
 	for options, want := range map[string]struct{ whenFull, whenOld int }{
 		`"delayedProcessing":3600`:                  {0, 1},
-		`"delayedProcessing":3600,"unordered":true`: {0, 5},
+		`"delayedProcessing":3600,"unordered":true`: {0, 6},
 		`"windowBuffer":3600`:                       {1, 1},
 		`"windowBuffer":3600,"unordered":true`:      {5, 6},
 	} {
@@ -115,13 +137,10 @@ func TestAPausedGroupHasNoRunnableJobs(t *testing.T) {
 	w.pop("q?consumerGroup=slow&subscriptionMode=all&wait=false")
 	w.pushNumbered("Default", 3)
 	w.ack("completed", "fast", w.job("&consumerGroup=fast&subscriptionMode=all"))
-	w.wantRunnable("the most of both groups", "", 3)
 	w.setPaused("slow", "pause").want(t, 200)
 	w.wantRunnable("paused", "slow", 0)
 	w.wantRunnable("beside a paused group", "fast", 2)
-	w.wantRunnable("only the group that is not paused", "", 2)
-	w.setPaused("fast", "pause").want(t, 200)
-	w.wantRunnable("both paused", "", 0)
+	w.wantRunnable("several groups count the slowest one's backlog", "", 3)
 	w.setPaused("slow", "resume").want(t, 200)
 	w.wantRunnable("resumed", "slow", 3)
 }

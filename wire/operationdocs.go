@@ -86,7 +86,10 @@ var operationDocs = map[Op]operationDoc{
 	OpNamespaces:       {"reference/queue-options", "", "Adds up the cluster's queues by their `namespace` label."},
 	OpTasks:            {"reference/queue-options", "", "Adds up the cluster's queues by their `task` label."},
 	OpListPartitions:   {"guides/concepts", "", "Returns a page of partitions, sorted by queue and name. `total` counts all that match."},
-	OpQueueDepth:       {"guides/workers", "not_found", "`pending` counts the group's unfinished messages, including those that are running or wait for a retry. Use it to scale workers."},
+	OpQueueDepth: {
+		"guides/workers", "not_found",
+		"`pending` counts the group's unfinished messages, including those that are running or wait for a retry. Scale workers on `runnable`.",
+	},
 	OpPreviewRetention: {"guides/retention", "not_found", "Takes retention options as parameters, and changes nothing. It reads at most 2,000 partitions; if `partial` is true, the counts are lower bounds."},
 	OpQueueStorage:     {"guides/retention", "not_found", "Shows which groups keep retention from deleting the queue's messages. Sizes are estimates, and cover the 2,000 largest partitions."},
 	OpClusterMetrics:   {"guides/tenant-metrics", "", "Point a Prometheus scraper at this route to chart and alert on your queues and consumer groups."},

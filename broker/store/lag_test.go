@@ -134,9 +134,9 @@ func TestDepth(t *testing.T) {
 	w.pop(c)
 	w.lease(later, 1)
 	for group, want := range map[string]groupDepth{
-		"new":               {Conflation: true, Partitions: []PartitionDepth{{"a", 1, 1, 0, 0}, {"later", 2, 0, 0, 0}}},
-		"nobody":            {Partitions: []PartitionDepth{{"a", 4, 0, 0, 0}, {"later", 2, 0, 0, 0}}},
-		wire.QueueModeGroup: {Partitions: []PartitionDepth{{"a", 4, 0, 0, 0}, {"later", 2, 1, 0, 0}}},
+		"new":               {Conflation: true, Partitions: []PartitionDepth{{"a", 1, 1, 0, 1, 1}, {"later", 2, 0, 0, 0, 2}}},
+		"nobody":            {Partitions: []PartitionDepth{{"a", 4, 0, 0, 0, 4}, {"later", 2, 0, 0, 0, 2}}},
+		wire.QueueModeGroup: {Partitions: []PartitionDepth{{"a", 4, 0, 0, 0, 4}, {"later", 2, 1, 0, 1, 2}}},
 	} {
 		if d := cmp.Diff(want, depth(group)); d != "" {
 			t.Errorf("%s: %s", group, d)

@@ -29,6 +29,8 @@ type Summary struct {
 	Counts
 	// NoConsumerSeconds is how long a message has been available in a queue that has no consumer group, or 0.
 	NoConsumerSeconds int64
+	// QueueSet is the tenant's QueueSetVersion at the time of the listing.
+	QueueSet string
 }
 
 // PartitionDetail is one partition of a queue.
@@ -57,7 +59,8 @@ const partitionCounts = ` CROSS JOIN LATERAL queen.partition_totals(rd.readers, 
 // No lock. Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey, group_registrations_pkey.
 var listQueues = statement(`SELECT ` + queueColumns + `, s.partitions, s.bytes, s.segments, s.total, s.pending, s.processing,
     CASE WHEN s.has_cursors OR cardinality(rd.readers) > 0 THEN 0
-         ELSE greatest(` + secondsSince("s.oldest") + ` - q.delayed_processing - q.window_buffer, 0) END
+         ELSE greatest(` + secondsSince("s.oldest") + ` - q.delayed_processing - q.window_buffer, 0) END,
+    (` + selectQueueSet + `)
 FROM queen.queues q` + queueReaders + `
 CROSS JOIN LATERAL (
     SELECT count(*), coalesce(sum(p.retained_bytes), 0)::bigint, coalesce(sum(p.segments), 0)::bigint,
@@ -92,7 +95,8 @@ func (s *Store) Queues(ctx context.Context, tenant uuid.UUID, f ResourceFilter) 
 	args := []any{tenant, orNull(f.Namespace), orNull(f.Task), limitOf(f.Page), f.Offset}
 	err := s.query(ctx, "list queues", listQueues, args, func(rows pgx.Rows) error {
 		var q Summary
-		err := rows.Scan(append(q.fields(), &q.Partitions, &q.RetainedBytes, &q.Segments, &q.Total, &q.Pending, &q.Processing, &q.NoConsumerSeconds)...)
+		columns := append(q.fields(), &q.Partitions, &q.RetainedBytes, &q.Segments, &q.Total, &q.Pending, &q.Processing)
+		err := rows.Scan(append(columns, &q.NoConsumerSeconds, &q.QueueSet)...)
 		all = append(all, q)
 		return err
 	})

@@ -26,8 +26,10 @@ func (s *Store) TenantHasRows(ctx context.Context, tenant uuid.UUID, n int64) (h
 	return has, pg.Error(op, err)
 }
 
+const selectQueueSet = `SELECT concat_ws(' ', count(*), max(q.id)) FROM queen.queues q WHERE q.tenant_id = $1`
+
 // No lock. Index: queues (tenant_id, name).
-var queueSetVersion = statement(`SELECT concat_ws(' ', count(*), max(q.id)) FROM queen.queues q WHERE q.tenant_id = $1`)
+var queueSetVersion = statement(selectQueueSet)
 
 // QueueSetVersion returns a text that changes when the tenant gains or loses a queue. It reads no partition.
 func (s *Store) QueueSetVersion(ctx context.Context, tenant uuid.UUID) (version string, err error) {

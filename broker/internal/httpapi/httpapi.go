@@ -50,6 +50,10 @@ type Exchange struct {
 	hadTurn     bool
 	Reserved    int64  // bytes held of the response budget
 	ErrorPrefix []byte // JSON members, each with a trailing comma, that start an error body
+
+	// A handler of statistics sets these to restrict the reuse of its response.
+	MustBeCurrent bool   // no later request may get it
+	QueueSet      string // it lists the queues of this store.QueueSetVersion
 }
 
 // NewExchange starts a request and sets its id on the response.

@@ -7,20 +7,26 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A depth must include every earlier write, and a list of queues every queue. If the kept response does not, the request waits for
-// a new one. Equal requests share it, and pauses between computations bound the cost of polling.
+// One group's depth must include every earlier write, and a list of queues every queue. If the kept response does not, the request
+// waits for a new one. Equal requests share it, and pauses between computations bound the cost of polling.
 const (
-	// pauseFactor times its computing time passes before a response is computed again, so pollers cost a tenth of a core.
-	pauseFactor = 9
-	maxPause    = 3 * time.Second
+	// pauseFactor times its computing time passes before a response is computed again, up to a maximum.
+	pauseFactor  = 9
+	maxListPause = 3 * time.Second
+	// maxDepthPause is short, because KEDA gives up after three seconds.
+	maxDepthPause = 500 * time.Millisecond
 	// maxCurrentWait limits the wait for equal requests. It is less than a gateway waits for a response.
 	maxCurrentWait = 20 * time.Second
 )
 
+func listsQueues(x *httpapi.Exchange) bool {
+	return x.Route.Op == wire.OpListQueues || x.Route.Op == wire.OpStatusQueues
+}
+
 // queueSetVersion returns the version of the tenant's queues for a route that lists them, and "" for others. Any broker can create
 // a queue, so only the database knows it.
 func (c *Cache) queueSetVersion(x *httpapi.Exchange) (string, error) {
-	if x.Route.Op != wire.OpListQueues && x.Route.Op != wire.OpStatusQueues {
+	if !listsQueues(x) {
 		return "", nil
 	}
 	ctx, cancel := x.DBContext()
@@ -33,7 +39,10 @@ func (r request) accepts(e *entry) bool {
 	if !e.at.Before(r.Begin) {
 		return true
 	}
-	return r.Route.Op != wire.OpQueueDepth && e.queues == r.queues
+	if listsQueues(r.Exchange) {
+		return r.queues != "" && r.queues == e.queues
+	}
+	return !e.current
 }
 
 // kept returns the entry for a request, or nil.
@@ -57,7 +66,10 @@ func (c *Cache) serveCurrent(r request, computing chan struct{}) error {
 		return nil
 	}
 	if old != nil {
-		pause := min(old.took*pauseFactor, maxPause)
+		pause := min(old.took*pauseFactor, maxListPause)
+		if old.current {
+			pause = min(pause, maxDepthPause)
+		}
 		time.Sleep(time.Until(old.at.Add(old.took + pause)))
 	}
 	if err := r.TakeTurn(); err != nil {

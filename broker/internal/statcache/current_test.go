@@ -1,6 +1,7 @@
 package statcache
 
 import (
+	"context"
 	"log/slog"
 	"strconv"
 	"sync"
@@ -26,8 +27,8 @@ func TestPollersSeeTheirWritesAtABoundedCost(t *testing.T) {
 		cost     time.Duration
 		maxShare float64 // of the time that is spent computing
 	}{
-		"depth":                    {depth, true, 100 * time.Millisecond, 0.11},
-		"a very slow depth":        {depth, true, time.Second, 0.26},
+		"depth":                    {depth, true, 100 * time.Millisecond, 0.17},
+		"a very slow depth":        {depth, true, time.Second, 0.67},
 		"a list with new queues":   {list, true, 100 * time.Millisecond, 0.11},
 		"a status with new queues": {"/api/v1/status/queues", true, 100 * time.Millisecond, 0.11},
 		"a list without":           {list, false, 100 * time.Millisecond, 0.021},
@@ -42,6 +43,8 @@ func TestPollersSeeTheirWritesAtABoundedCost(t *testing.T) {
 				}
 				handle := func(x *httpapi.Exchange) error {
 					seen := written.Load()
+					x.MustBeCurrent = tt.path == depth
+					x.QueueSet = strconv.FormatInt(seen, 10)
 					computed.Add(1)
 					time.Sleep(tt.cost)
 					return x.JSON(seen)
@@ -62,6 +65,9 @@ func TestPollersSeeTheirWritesAtABoundedCost(t *testing.T) {
 					if age := x.Ctx.Response.Header.Peek(fasthttp.HeaderAge); tt.path == depth && len(age) > 0 {
 						t.Errorf("a depth has the age %s", age)
 					}
+					if waited := time.Since(x.Begin); tt.path == depth && waited > 2*tt.cost+500*time.Millisecond {
+						t.Errorf("a depth took %v of simulated time, more than two computations and half a second", waited)
+					}
 				}
 				const length = time.Hour
 				began := time.Now()
@@ -80,5 +86,30 @@ func TestPollersSeeTheirWritesAtABoundedCost(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// smallTenants fails the test if a list checks the version of the queues.
+type smallTenants struct{ t *testing.T }
+
+func (smallTenants) TenantHasRows(context.Context, uuid.UUID, int64) (bool, error) { return false, nil }
+
+func (s smallTenants) QueueSetVersion(context.Context, uuid.UUID) (string, error) {
+	s.t.Error("the version of the queues was read although no list is kept")
+	return "", nil
+}
+
+func TestASmallTenantsListCostsNoCheck(t *testing.T) {
+	t.Parallel()
+	c := New(smallTenants{t}, slog.New(slog.DiscardHandler))
+	resources := &httpapi.Resources{
+		Requests: fair.NewScheduler(fair.LimitsFor(16, 2), new(fair.Weights[uuid.UUID]).Of), Database: t.Context(),
+	}
+	for range 2 {
+		x := httpapi.NewExchange(&fasthttp.RequestCtx{}, resources)
+		x.Route, _, _ = wire.Match("GET", []byte("/api/v1/resources/queues"))
+		if err := c.Serve(x, func(x *httpapi.Exchange) error { return x.JSON(1) }); err != nil {
+			t.Error(err)
+		}
 	}
 }

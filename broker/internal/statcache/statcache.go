@@ -78,7 +78,7 @@ type request struct {
 	*httpapi.Exchange
 	handle httpapi.Handler
 	uri    string // the key of its entry
-	queues string // see queueSetVersion
+	queues string // see queueSetVersion; read only if a response was kept
 }
 
 // entry is the response for one request URI.
@@ -89,7 +89,8 @@ type entry struct {
 	took        time.Duration
 	refresh     time.Time // from when a request computes it again
 	expiry      *time.Timer
-	queues      string        // the version of the tenant's queues before its computation
+	current     bool          // only requests that began before it may get it
+	queues      string        // the version of the tenant's queues that it lists
 	computing   chan struct{} // the lock of serveCurrent, which passes from an entry to its replacement
 }
 
@@ -121,11 +122,13 @@ func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) (err error) {
 	if x.Caller.WithholdPayloads { // its responses have no error texts
 		r.uri = "withheld " + r.uri
 	}
-	if r.queues, err = c.queueSetVersion(x); err != nil {
-		return err
-	}
-	if e := c.kept(r); e != nil && !r.accepts(e) {
-		return c.serveCurrent(r, e.computing)
+	if e := c.kept(r); e != nil {
+		if r.queues, err = c.queueSetVersion(x); err != nil {
+			return err
+		}
+		if !r.accepts(e) {
+			return c.serveCurrent(r, e.computing)
+		}
 	}
 	old, use := c.lookup(r, nil)
 	if !use && old != nil && old.took >= backgroundResponse {
@@ -215,7 +218,8 @@ func (c *Cache) compute(r request) (*entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &entry{body: body, contentType: string(x.Ctx.Response.Header.ContentType()), at: begin, took: took, queues: r.queues}, nil
+	contentType := string(x.Ctx.Response.Header.ContentType())
+	return &entry{body: body, contentType: contentType, at: begin, took: took, current: x.MustBeCurrent, queues: x.QueueSet}, nil
 }
 
 // Forget drops a tenant's responses, after a change that its administrator expects to see.

@@ -78,6 +78,9 @@ func (api *API) statusQueues(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
+	if len(queues) > 0 {
+		x.QueueSet = queues[0].QueueSet
+	}
 	rows := []statusQueueRow{}
 	for _, q := range httpapi.Paginate(queues, page) {
 		c := countsOf(q.Counts)
