@@ -164,6 +164,7 @@ test('HTML in Markdown is text, and comments are dropped', () => {
 test('every page is served as Markdown, and can be reached from /llms.txt', async ({ request }) => {
   const texts = new Map<string, string>();
   const paths = new Set(['/llms.txt']);
+  const relative: string[] = [];
   for (const path of paths) {
     const response = await request.get(path);
     expect(response.headers()['content-type'], path).toMatch(path.endsWith('.md') ? /^text\/markdown/ : /^text\/plain/);
@@ -174,13 +175,14 @@ test('every page is served as Markdown, and can be reached from /llms.txt', asyn
     void markdown.walkTokens(markdown.lexer(text), (token) => {
       const href = token.type === 'link' ? String(token.href).replace(/#.*/, '') : '';
       if (href.startsWith('/docs/')) paths.add(href);
-      else expect(href, `a link in ${path}`).toMatch(/^(|https:\/\/.*|\/.*)$/);
+      else if (!/^(|https:\/\/.*|\/.*)$/.test(href)) relative.push(`${path}: ${href}`);
     });
   }
+  expect(relative).toEqual([]);
   const index = await (await request.get('/docs/')).text();
   const pages = [...index.matchAll(/href="(\/docs\/(?:api|guides\/[\w-]+|reference\/[\w-]+))["#]/g)];
   expect(pages.length).toBeGreaterThan(50);
-  for (const [, page] of pages) expect(texts.get('/llms.txt')).toContain(`(${page}.md)`);
+  expect(pages.filter(([, page]) => !texts.get('/llms.txt')?.includes(`(${page}.md)`))).toEqual([]);
   expect(texts.get('/docs/api.md')).toMatch(
     /`POST \/api\/v1\/push`[^#]*- `items` \(array of object, required\)[^#]* {2}- `queue`/,
   );
