@@ -49,7 +49,8 @@ var needNoOwnerProbe = []string{
 
 // featureSQLWithoutIDs matches the SQL of features whose bigint parameters are no ids of queues or partitions. Features name those.
 var featureSQLWithoutIDs = regexp.MustCompile(`queen\.(config_since|retry_jobs?|cancel_job|partition_named)\(|queen\.expired_groups|::xid8|` +
-	`partition_id = p\.id AND offset_ = \$3 OFFSET 0\) d WHERE tenant_id = \$1`)
+	`partition_id = p\.id AND offset_ = \$3 OFFSET 0\) d WHERE tenant_id = \$1|` +
+	`tenant_id = \$1 AND partition_uid = \$2 AND first_offset <= \$3`)
 
 // indexerSQL matches the statements of dedupindex.Step. Its transaction first checks the owner: TestAStepChecksThePartitionsOwner.
 var indexerSQL = regexp.MustCompile(`queen\.(dedup_runs|dedup_pages|lock_dedup_index|purge_dedup_index)|` +
