@@ -137,3 +137,11 @@ test('after a save, the notification form follows the stored choices again', asy
   ).toBeOK();
   await expect(ui.field('Problems in my clusters')).toBeChecked();
 });
+
+test("a user's name of only spaces is refused", async ({ operator: ui, tenant, server }) => {
+  await server.admin('PATCH', `/users/${tenant.email}`, { name: 'Ada' });
+  await ui.open('admin/users/detail', { id: tenant.email });
+  await ui.click('Edit');
+  await ui.submit('Save', { Name: '  ' });
+  await ui.expectError('Name must be 1 to 200 characters');
+});

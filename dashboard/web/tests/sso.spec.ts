@@ -33,6 +33,21 @@ async function newVisitor(browser: Browser, url: string) {
 
 const useProvider = 'Use your organization’s single sign-on';
 
+test('a save keeps the required claims that were not edited', ({ visitor: ui }) =>
+  withAcme(ui, {}, async (server) => {
+    const { issuer, stop } = await startIdentityProvider(server.gateway_url, owner);
+    try {
+      const required_claims = { 'ou=team': 'queues ' };
+      await server.admin('PUT', '/tenants/acme/sso', { issuer, client_id: 'a', client_secret: 'b', required_claims });
+      await ui.page.reload();
+      await ui.click('Edit provider');
+      await ui.save('Save', { 'Cluster for newcomers': 'acme', 'Current password': password });
+      expect(await server.admin('GET', '/tenants/acme/sso')).toMatchObject({ required_claims });
+    } finally {
+      stop();
+    }
+  }));
+
 test('an owner sets up a provider, links it and logs in by the organization’s name', ({ visitor: ui }) =>
   withAcme(ui, {}, async (server) => {
     const { pathname } = new URL(await ui.field('Redirect URI').innerText());

@@ -52,7 +52,7 @@ function EditUser({ user }: { user?: User }) {
       email: user ? undefined : values.text('email'),
       reclaim_email: values.has('reclaim_email') || undefined,
       tenant: values.optional('tenant'),
-      name: values.optional('name'),
+      name: user?.name ? values.text('name') : values.optional('name'),
       is_operator: values.has('is_operator'),
     };
     const { email, link } = await (user

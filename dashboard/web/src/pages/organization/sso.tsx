@@ -37,10 +37,12 @@ interface Props {
 const claimLines = ({ required_claims = {} }: Settings) =>
   Object.entries(required_claims).map(([name, value]) => `${name}=${value}`);
 
-function readClaims(text: string) {
+/** An unchanged line keeps its stored claim, which may have "=" in its name or spaces around its value. */
+function readClaims(text: string, { required_claims = {} }: Settings) {
   const claims = new Map<string, string>();
   for (const line of text.split('\n').filter((l) => l.trim())) {
-    const [, name, value] = /^\s*([^=]+?)\s*=\s*(.+?)\s*$/.exec(line) ?? [];
+    const stored = Object.entries(required_claims).find((claim) => claim.join('=') === line);
+    const [name, value] = stored ?? /^\s*([^=]+?)\s*=\s*(.+?)\s*$/.exec(line)?.slice(1) ?? [];
     if (!name || !value || claims.has(name))
       throw invalid('required_claims', 'Write one name=value on each line of Required claims, and each name once.');
     claims.set(name, value);
@@ -124,7 +126,7 @@ function EditProvider({ tenant, sso }: Props) {
       issuer: values.text('issuer'),
       client_id: values.text('client_id'),
       client_secret: values.text('client_secret').trim() || undefined,
-      required_claims: readClaims(values.text('required_claims')),
+      required_claims: readClaims(values.text('required_claims'), sso),
       join: cluster && { cluster, role: values.text('role') },
     };
     const url = `${tenant.url}/sso`;
