@@ -1,4 +1,5 @@
 // A message reports what the server did.
+import { TOTP } from 'otpauth';
 import type { Dashboard } from './support/dashboard';
 import { expect, password, startSession, test, type Tenant } from './support/fixtures';
 import { interceptSave } from './support/saves';
@@ -8,10 +9,14 @@ async function deadLetters(tenant: Tenant, count: number, ...groups: string[]) {
   for (const group of groups) await tenant.consume('orders', group, count, 'card declined');
 }
 
-async function repeatAfterLostResponse(ui: Dashboard, button: string, before?: () => Promise<unknown>) {
+async function loseResponse(ui: Dashboard, button: string) {
   await interceptSave(ui, { lose: true });
   await ui.click(button);
   await ui.expectError('did not respond');
+}
+
+async function repeatAfterLostResponse(ui: Dashboard, button: string, before?: () => Promise<unknown>) {
+  await loseResponse(ui, button);
   await before?.();
   await ui.save(button);
 }
@@ -114,6 +119,59 @@ test('a push and a run are stored once if they are repeated after a lost respons
   expect(await stored(tenant)).toBe(5);
   await ui.act('Run now');
   expect(await stored(tenant)).toBe(6);
+});
+
+test('"Seek" and "Clear" cannot be pressed again after a lost response', async ({ ui, tenant }) => {
+  await tenant.push('orders', 2);
+  await tenant.consume('orders', 'billing', 1);
+  await tenant.api('POST', '/ephemeral/push', { queue: 'orders', messages: [{ payload: 1 }] });
+  const typed = { 'Type “orders” to confirm': 'orders' };
+  for (const [page, opener, button, fields] of [
+    ['groups/detail', 'Seek all partitions', 'Seek', { 'Move to': ['end'] as [string] }],
+    ['queues/detail', 'Clear', 'Clear queue', typed],
+    ['ephemeral/detail', 'Clear', 'Clear queue', typed],
+  ] as const) {
+    await ui.open(page, { queue: 'orders', group: 'billing' });
+    await ui.click(opener);
+    await ui.fill(fields);
+    await loseResponse(ui, button);
+    await expect(ui.dialog).toContainText('A repeat would also affect newer messages');
+    await expect(ui.dialog.getByRole('button', { name: button })).toBeDisabled();
+  }
+});
+
+test('a seek does not create a deleted group again', async ({ ui, tenant }) => {
+  await tenant.push('orders');
+  await tenant.consume('orders', 'billing', 1);
+  await ui.open('groups/detail', { queue: 'orders', group: 'billing' });
+  await ui.click('Seek all partitions');
+  await tenant.api('DELETE', '/consumer-groups/billing/queues/orders');
+  await ui.submit('Seek', { 'Move to': ['end'] });
+  await ui.expectError('no longer reads the queue');
+  expect(await tenant.api('GET', '/consumer-groups')).toEqual([]);
+});
+
+test('a refused repeat says that the first attempt may have succeeded', async ({ ui }) => {
+  await ui.open('account');
+  await ui.click('Turn on');
+  await ui.submit('Continue', { 'Current password': password });
+  const totp = new TOTP({ secret: await ui.field('Secret').innerText() });
+  await ui.fill({ 'Authentication code': totp.generate() });
+  await loseResponse(ui, 'Turn on');
+  await ui.expectError('Recovery codes may have been created but not shown');
+  await ui.click('Turn on');
+  await ui.expectError(/earlier attempt may have succeeded.*already used/);
+});
+
+test('closing the account names a cluster that was created while the dialog was open', async ({
+  ui,
+  tenant,
+  server,
+}) => {
+  await ui.open('organization');
+  await ui.click('Close account');
+  await server.admin('POST', '/clusters', { tenant: tenant.slug, slug: `${tenant.slug}-new`, plan: 'no-limits' });
+  await expect(ui.dialog).toContainText(`${tenant.slug}-newAffects2 clusters`);
 });
 
 test("a viewer's search says that it leaves errors out", async ({ visitor: ui, tenant, server }) => {

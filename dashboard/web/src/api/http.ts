@@ -42,6 +42,9 @@ export class ApiError extends Error {
 /** Whether a write that failed with this error may have been carried out. */
 export const isUnconfirmed = ({ status }: ApiError) => status === 0 || status >= 500;
 
+/** Whether the response to a write was lost on its way to the browser or to a proxy. */
+export const isLost = ({ code, status }: ApiError) => code === 'response_lost' || status === 502 || status === 504;
+
 /** An ETag, or the `version` that a queue route returned. 0 stands for a resource that does not exist. */
 export type Version = string | number;
 
@@ -104,8 +107,9 @@ export async function send<T>(method: string, url: string, { body, headers, sign
     readClock(response);
     text = await response.text();
   } catch {
-    const advice = method === 'GET' ? '' : ' The change may have been made; check before you try again.';
-    throw new ApiError({ error: `The server did not respond.${advice}` });
+    if (method === 'GET') throw new ApiError({ error: 'The server did not respond.' });
+    const error = 'The server did not respond. The change may have been made; check before you try again.';
+    throw new ApiError({ error, code: 'response_lost' });
   }
   if (response.ok && response.headers.get('Content-Type')?.startsWith('text/csv')) return text as T;
   const isJSON = response.headers.get('Content-Type')?.includes('json');

@@ -2,12 +2,13 @@ import { Plus, X } from 'lucide-preact';
 import { Fragment, type RenderableProps, type VNode } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { forgetLostWrites } from '../api/client';
+import { isUnconfirmed, toApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
 import { can, currentCluster, onOperatorPage, session, standalone, type Role } from '../api/session';
 import { showName } from '../lib/names';
 import { route } from '../lib/router';
 import { Store, useStore } from '../lib/store';
-import { Failure, toast } from './feedback';
+import { Failure, Notice, toast } from './feedback';
 import { Form, Input, type FormProps, type Values } from './form';
 import { Facts, IconButton } from './layout';
 
@@ -141,6 +142,8 @@ interface ConfirmProps extends Pick<FormDialogProps, 'title' | 'wide' | 'dismiss
   submit?: string;
   /** For actions that destroy nothing, such as a retry. */
   harmless?: boolean;
+  /** For actions whose repeat the server cannot recognize. If the outcome is unknown, the button is disabled. */
+  once?: boolean;
   /** Replaces FormDialog, for example with FreshLoginDialog. */
   frame?: typeof FormDialog;
 }
@@ -152,12 +155,19 @@ export function Confirm({
   count,
   typed,
   harmless,
+  once,
   disabled,
   frame: Frame = FormDialog,
   children,
   ...dialog
 }: RenderableProps<ConfirmProps>) {
   const [text, setText] = useState('');
+  const [mayHaveRun, setMayHaveRun] = useState(false);
+  const submit = (values: Values) =>
+    dialog.onSubmit(values).catch((failure: unknown) => {
+      if (once) setMayHaveRun(isUnconfirmed(toApiError(failure)));
+      throw failure;
+    });
   const expected = typed === undefined ? '' : showName(typed) || 'delete';
   const { data, error } = typeof count === 'string' ? { data: count } : count;
   const affects = data ?? (error && 'Unknown');
@@ -169,7 +179,8 @@ export function Confirm({
       {...dialog}
       submit={dialog.submit ?? dialog.title}
       danger={!harmless}
-      disabled={!affects || text.trim() !== expected || disabled}
+      disabled={!affects || text.trim() !== expected || mayHaveRun || disabled}
+      onSubmit={submit}
     >
       <div class="confirm-summary" aria-live="polite">
         <Facts of={{ ...Object.fromEntries(names), Affects: affects ?? 'Counting…' }} />
@@ -179,6 +190,7 @@ export function Confirm({
       {expected && (
         <Input name="confirm" label={`Type “${expected}” to confirm`} onInput={(e) => setText(e.currentTarget.value)} />
       )}
+      {mayHaveRun && <Notice>A repeat would also affect newer messages. Close this dialog and check first.</Notice>}
     </Frame>
   );
 }

@@ -2,7 +2,7 @@
 // So never give a form or a field a `key` that depends on the stored values: a poll would discard what was typed.
 import { createContext, type ComponentChildren, type InputHTMLAttributes, type RenderableProps } from 'preact';
 import { useContext, useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { invalid, toApiError, type ApiError } from '../api/http';
+import { invalid, isLost, isUnconfirmed, toApiError, type ApiError } from '../api/http';
 import { refresh } from '../api/query';
 import { amounts, type AmountKind } from '../lib/amounts';
 import { localTime, utc } from '../lib/format';
@@ -132,6 +132,8 @@ function useEntered() {
   return [text, (text: string) => setEntered({ resets, text })] as const;
 }
 
+const refusedRepeat = 'Your earlier attempt may have succeeded, so reload the page to check. This attempt failed:';
+
 export interface FormProps {
   submit: string;
   danger?: boolean;
@@ -146,6 +148,8 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError>();
   const [resets, setResets] = useState(0);
+  // A repeat can be refused because the first attempt worked: it has used up a code, a link or the user's own rights.
+  const [lost, setLost] = useState(false);
   useEffect(() => {
     form.current?.querySelector('[role=alert]')?.scrollIntoView({ block: 'nearest' });
     const control = form.current?.querySelector<HTMLElement>('[aria-invalid=true]');
@@ -157,7 +161,9 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
     setError(undefined);
     try {
       await onSubmit(values);
+      setLost(false);
     } catch (failure) {
+      if (isLost(toApiError(failure))) setLost(true);
       setError(inWordsOf(form.current, toApiError(failure)));
     }
     setBusy(false);
@@ -176,7 +182,7 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
         <Resets.Provider value={resets}>{children}</Resets.Provider>
       </InvalidField.Provider>
       <div class="form-actions">
-        {error && <Failure error={error} />}
+        {error && <Failure error={error}>{lost && !isUnconfirmed(error) && refusedRepeat}</Failure>}
         {secondary}
         <button class={danger ? 'primary danger' : 'primary'} disabled={disabled} aria-busy={busy}>
           {submit}

@@ -1,5 +1,6 @@
 import type { Me } from '../../api/accounts';
 import { api } from '../../api/client';
+import { isLost, toApiError } from '../../api/http';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { href } from '../../lib/router';
@@ -14,9 +15,17 @@ import { CodeInput, readCode } from './login';
 
 const fewCodes = 2;
 
+function warnOfUnseenCodes(failure: unknown): never {
+  const error = toApiError(failure);
+  if (isLost(error)) error.message += ' Recovery codes may have been created but not shown, so create new ones.';
+  throw error;
+}
+
 /** Posts to a route that returns recovery codes, and returns the dialog that shows them. */
 export async function obtainRecoveryCodes(url: string, body: object) {
-  const { recovery_codes: codes = [] } = await api.post<{ recovery_codes?: string[] }>(url, body);
+  const { recovery_codes: codes = [] } = await api
+    .post<{ recovery_codes?: string[] }>(url, body)
+    .catch(warnOfUnseenCodes);
   if (!codes.length) return 'Two-factor authentication is on';
   return (
     <Dialog title="Save your recovery codes">

@@ -1,6 +1,8 @@
 // Deleting a cluster, closing the account, and undoing both.
 import type { RenderableProps } from 'preact';
+import type { Me } from '../../api/accounts';
 import { api } from '../../api/client';
+import { live, useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { plural } from '../../lib/format';
 import { powerShellUtf8, visitorSystem } from '../../lib/platform';
@@ -38,7 +40,8 @@ interface DeleteProps {
 
 export function DeleteDialog({ url, tenant, cluster, children }: RenderableProps<DeleteProps>) {
   const { slug } = cluster ?? tenant;
-  const affected = cluster ? [cluster] : (session.get().me?.clusters ?? []);
+  const me = useQuery<Me>(cluster ? null : '/auth/me', live).data ?? session.get().me;
+  const affected = cluster ? [cluster] : (me?.clusters ?? []);
   const clusters = affected.map((c) => c.slug);
   const unreadable = [cluster ?? tenant, ...affected].some(({ status }) => ['suspended', 'paused'].includes(status));
   const priced = tenant.priced_clusters.some((name) => !cluster || name === slug);

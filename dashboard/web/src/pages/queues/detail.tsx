@@ -177,6 +177,7 @@ function Remove({ queue, partition, counts: { total, deadLetter }, entirely }: R
       count={{ error, data: amount }}
       typed={partition ?? queue}
       disabled={asksSchedules && !schedules.data && !schedules.error}
+      once={!entirely}
       onSubmit={entirely ? remove : clear}
     >
       <p>

@@ -133,7 +133,7 @@ export function EphemeralDetail() {
   const buttons = backlog && (
     <>
       <Opens label="Clear">
-        <Confirm title="Clear queue" {...subject} count={backlog} onSubmit={reset}>
+        <Confirm title="Clear queue" {...subject} count={backlog} once onSubmit={reset}>
           <p>This drops all messages. Groups and options stay.</p>
         </Confirm>
       </Opens>

@@ -7,7 +7,7 @@ import { can } from '../../api/session';
 import { ago, count, duration, plural, sum } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
-import { Confirm, ConfirmButton, Opens, type Names } from '../../ui/dialog';
+import { Confirm, ConfirmButton, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Input, Select } from '../../ui/form';
 import { Card, CardPage, Page, Stat } from '../../ui/layout';
@@ -74,6 +74,9 @@ export function Groups() {
 
 type CursorsByQueue = Partial<Record<string, { partitions: Cursor[] }>>;
 
+const cursorsUrl = (group: string, queue: string, limit = listedPartitions) =>
+  withQuery(path`/api/v1/consumer-groups/${group}`, { queue, limit: String(limit) });
+
 function describe(cursors: Cursor[]) {
   const backlog = sum(cursors, (c) => c.offsetLag);
   const atLeast = cursors.length === listedPartitions ? 'at least ' : '';
@@ -83,10 +86,7 @@ function describe(cursors: Cursor[]) {
 export function GroupDetail() {
   const { group = '', queue = '' } = useParams();
   const cursorsOf = (queues: CursorsByQueue) => queues[queue]?.partitions ?? [];
-  const query = useSizedQuery<CursorsByQueue>(
-    withQuery(path`/api/v1/consumer-groups/${group}`, { queue, limit: String(listedPartitions) }),
-    (queues) => cursorsOf(queues).length,
-  );
+  const query = useSizedQuery<CursorsByQueue>(cursorsUrl(group, queue), (queues) => cursorsOf(queues).length);
   const url = path`/api/v1/consumer-groups/${group}/queues/${queue}`;
   const summary = useGroups().data?.find((g) => g.name === group && g.queue === queue);
   const target = nameFilter({ queue, consumerGroup: group });
@@ -116,7 +116,7 @@ export function GroupDetail() {
             </ConfirmButton>
             {summary && (summary.pausedAt || !summary.kafka) && <PauseOrResume url={url} group={summary} />}
             <Opens label="Seek all partitions" kind="primary">
-              <Seek url={url} target={target} cursors={cursorsOf(query.data)} />
+              <Seek url={url} group={group} queue={queue} cursors={cursorsOf(query.data)} />
             </Opens>
           </>
         )
@@ -198,12 +198,7 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
             numeric('Backlog age', (c) => c.timeLagSeconds, duration),
             actions((c) => (
               <Opens label="Seek" needs="admin">
-                <Seek
-                  url={url}
-                  partition={c.partition}
-                  target={nameFilter({ queue, consumerGroup: group, partition: c.partition })}
-                  cursors={[c]}
-                />
+                <Seek url={url} group={group} queue={queue} partition={c.partition} cursors={[c]} />
               </Opens>
             )),
           ]}
@@ -230,8 +225,9 @@ interface SeekPreview {
 interface SeekProps {
   /** Of the group on its queue. */
   url: string;
+  group: string;
+  queue: string;
   partition?: string;
-  target: Names;
   cursors: Cursor[];
 }
 
@@ -243,7 +239,7 @@ function describeSeek({ backlog, partial }: SeekPreview, cursors: Cursor[]) {
   return `A backlog of ${partial ? 'at least ' : ''}${plural(backlog, 'job')} afterwards (now ${nowAtLeast}${now})`;
 }
 
-function Seek({ url, partition, target: names, cursors }: SeekProps) {
+function Seek({ url, group, queue, partition, cursors }: SeekProps) {
   const [target, setTarget] = useState('time');
   const [typedTime, setTypedTime] = useState('');
   const timestamp = target === 'start' ? beforeAnyMessage : typedTime;
@@ -251,6 +247,9 @@ function Seek({ url, partition, target: names, cursors }: SeekProps) {
   const preview = useQuery<SeekPreview>(position ? withQuery(`${url}/seek-preview`, { ...position, partition }) : null);
   const future = preview.data?.future;
   async function seek() {
+    // A seek would create a deleted group again.
+    if (cursors.length && !(await api.get<CursorsByQueue>(cursorsUrl(group, queue, 1)))[queue])
+      throw new Error('This group no longer reads the queue. Nothing was moved.');
     const body = target === 'end' || future ? { toEnd: true } : { timestamp };
     const moved = partition === undefined ? url : url + path`/partitions/${partition}`;
     const result = await api.post<{ partitionsUpdated?: number; updated?: boolean }>(`${moved}/seek`, body);
@@ -259,8 +258,9 @@ function Seek({ url, partition, target: names, cursors }: SeekProps) {
   return (
     <Confirm
       title="Seek"
-      target={names}
+      target={nameFilter({ queue, consumerGroup: group, partition })}
       count={position ? mapQuery(preview, (p) => describeSeek(p, cursors)) : 'Depends on the time'}
+      once
       onSubmit={seek}
     >
       <Select
