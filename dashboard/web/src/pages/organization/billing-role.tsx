@@ -29,7 +29,7 @@ export function BillingButton(props: PersonProps) {
       harmless={!billing}
       {...aboutPerson(props)}
       run={toggle}
-      done="Billing access changed"
+      done={billing ? 'Billing role removed' : 'Billing role given'}
     >
       Billing access covers costs, statements, plans and payment details. Everyone else keeps what they have, and from
       now on only the billing role decides who has it besides the owners.
