@@ -32,8 +32,15 @@ await it("shares pushes among a queue's handles, through the application's dispa
 await it('divides 64 callers that keep pushing between two equal requests', async (t) => {
   const queue = qg.queue(crypto.randomUUID());
   const spy = t.mock.fn(dispatch);
-  const pushTwice = () => queue.push(1).then(() => queue.push(2));
-  await withDispatcher(spy, () => Promise.all(Array.from({ length: 64 }, pushTwice)));
+  // No caller stops before all have pushed twice. Otherwise the slower request's 50 callers could be the only ones left.
+  const pushes = Array<number>(64).fill(0);
+  const keepPushing = async (_: number, caller: number) => {
+    for (let n = 1; Math.min(...pushes) < 2; n++) {
+      await queue.push(n);
+      pushes[caller] = n;
+    }
+  };
+  await withDispatcher(spy, () => Promise.all(pushes.map(keepPushing)));
   const sizes = spy.mock.calls.map(
     ({ arguments: [{ body = '' }] }) => (JSON.parse(body) as { items: [] }).items.length,
   );
