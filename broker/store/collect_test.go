@@ -51,6 +51,15 @@ func depthOf(ctx context.Context, s *Store, q *Queue, group string) (d groupDept
 	return d, err
 }
 
+// modelled returns the counts that the models compute. Due and Leases are estimates, so they stay, and fail the comparison, only if
+// they are out of bounds.
+func modelled(d PartitionDepth) PartitionDepth {
+	if d.Due >= 0 && d.Due <= d.Pending && d.Leases >= 0 && d.Leases <= d.Pending {
+		d.Due, d.Leases = 0, 0
+	}
+	return d
+}
+
 // extendLease makes the calls of a broker that did not grant the lease. It returns the new expiry of each renewed part.
 func extendLease(ctx context.Context, s *Store, tenant, id uuid.UUID, seconds int32) (expiries []time.Time, err error) {
 	cursors, err := s.SearchLeases(ctx, tenant, []uuid.UUID{id})

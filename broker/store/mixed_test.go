@@ -550,6 +550,7 @@ func (m *mixed) checkSlowestDepth() {
 	depth, err := depthOf(m.ctx, m.store, m.queueRef(), "")
 	m.must(err)
 	for _, got := range depth.Partitions {
+		got = modelled(got)
 		var readers []PartitionDepth
 		for _, g := range m.groups {
 			for _, p := range g.progress {
@@ -567,6 +568,9 @@ func (m *mixed) checkSlowestDepth() {
 func (m *mixed) checkDepth(g *mixedGroup, what string) {
 	depth, err := depthOf(m.ctx, m.store, m.queueRef(), g.name)
 	m.must(err)
+	for i, d := range depth.Partitions {
+		depth.Partitions[i] = modelled(d)
+	}
 	for _, p := range g.progress {
 		if want := p.depth(); !slices.Contains(depth.Partitions, want) {
 			m.fail(p, "%s is %+v, want %+v", what, depth.Partitions, want)

@@ -69,7 +69,7 @@ var mayImport = map[string][]string{
 	"quota/internal/redispipe": {"quota/internal/decide"},
 	"quota/internal/decide":    {"quota/internal/limit"},
 	"quota/internal/waitlist":  {"quota/internal/limit"},
-	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool", "internal/version"}, // unsaved usage is in the data folder
+	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool", "internal/version"}, // unsaved usage is in a file
 	"proxy/internal/capacity":  {"plans", "wire", "internal/controlplane/demand", "internal/fair"},
 	"proxy/internal/edge":      {"wire", "internal/fair", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},

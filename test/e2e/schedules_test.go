@@ -34,7 +34,7 @@ func TestSchedulesAPI(t *testing.T) {
 	c.call(t, "PUT", path, m{"queue": "q", "cron": "* * * * *", "payload": strings.Repeat("x", 16<<10)}).shows(t, 413)
 	timer := timerIn(time.Hour, "q", "k")
 	timer["cron"] = "* * * * *"
-	c.call(t, "POST", timersPath, []m{timer}).shows(t, 400, schedulesPath)
+	c.call(t, "POST", timersPath, []m{timer}).shows(t, 400, schedulesPath+`/{name}","detail":`)
 
 	other.call(t, "GET", path, nil).shows(t, 404)
 	other.call(t, "POST", path+"/pause", nil).shows(t, 404)
