@@ -5,12 +5,11 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 )
 
 func TestABrokerWithoutCredentialsRefusesOtherSites(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	local := serve(t, pool, func(c *Config) { c.Anonymous = false })
 	open := serve(t, pool, func(c *Config) { c.Anonymous = true })
 	const push = `{"items":[{"queue":"q","payload":1}]}`

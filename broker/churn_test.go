@@ -9,7 +9,6 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 )
 
 // churn runs consumers of one group on two brokers, and records their deliveries and accepted acks.
@@ -34,7 +33,7 @@ type settling struct {
 
 func startChurn(t *testing.T, nack func(message) bool) *churn {
 	t.Helper()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	c := &churn{
 		brokers: []*world{serve(t, pool, nil), serve(t, pool, nil)}, nack: nack,
 		delivered: map[string]int{}, accepted: map[string]int{}, order: map[string][]*settling{},

@@ -13,7 +13,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -48,7 +47,7 @@ func withConfinedUsers(t *testing.T, test func(t *testing.T, w *confinedWorld)) 
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			m := newMint(t)
-			test(t, newConfinedWorld(serveTimers(t, pgtest.New(t, migrations.Broker), m.tenancy), m, unordered))
+			test(t, newConfinedWorld(serveTimers(t, pgtest.Reused(t), m.tenancy), m, unordered))
 		})
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 )
 
 // slowLists makes every tenant large, and its depth and list of queues slow enough to be kept for 15 seconds.
@@ -33,7 +32,7 @@ func (s slowLists) EachDepth(ctx context.Context, q *store.Queue, group string, 
 func TestALargeTenantSeesItsDepthAndNewQueuesThroughAnotherBroker(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	writer, reader := serve(t, pool, nil), serveFrom(t, pool, slowLists{store.New(pool)}, nil)
 	for n := 1; n <= 2; n++ {
 		writer.one("q", fmt.Sprint(n))
@@ -59,7 +58,7 @@ func TestALargeTenantSeesItsDepthAndNewQueuesThroughAnotherBroker(t *testing.T) 
 
 func TestALargeTenantsDepthOfSeveralGroupsIsReused(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serveFrom(t, pool, slowLists{store.New(pool)}, nil)
 	w.one("q", "1")
 	w.pop("q?consumerGroup=g&subscriptionMode=all&wait=false")
@@ -74,7 +73,7 @@ func TestALargeTenantsDepthOfSeveralGroupsIsReused(t *testing.T) {
 func TestBothListsOfQueuesAreReusedUntilAQueueIsCreated(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serveFrom(t, pool, slowLists{store.New(pool)}, nil)
 	const status, filtered = "/api/v1/status/queues", "/api/v1/resources/queues?namespace=shop"
 	w.one("other", "1")

@@ -108,7 +108,7 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := &bundleGate{Store: store.New(pool)}
 	w := serveFrom(t, pool, db, m.tenancy)
 	flood, lone := m.headers(tenantA, wire.AccessReadWrite), m.headers(tenantB, wire.AccessReadWrite)

@@ -13,7 +13,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/mesh"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -67,7 +66,7 @@ func (noPeers) Stats() mesh.Stats                             { return mesh.Stat
 // observe starts a broker that does not read the change feed, so nothing but the test invalidates its caches.
 func observe(t *testing.T) (*world, *observedStore) {
 	t.Helper()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := &observedStore{Store: store.New(pool)}
 	return serveWith(t, pool, Deps{Store: db, Mesh: noPeers{}}, nil), db
 }

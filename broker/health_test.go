@@ -113,7 +113,7 @@ func TestARefusedLoginIsAnOutageThatOnlyOperatorsCanName(t *testing.T) {
 // A batch from the spool ends with its slowest write. Its other writes may have succeeded long before the outage.
 func TestDrainedMessagesDoNotHideAnOutage(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := &observedStore{Store: store.New(pool)}
 	var down atomic.Bool
 	ping := func(context.Context) error {

@@ -10,7 +10,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/mesh"
-	"github.com/queengate/queengate/migrations"
 )
 
 // pair returns two brokers on one database that notify each other only through the mesh.
@@ -21,7 +20,7 @@ func pair(t *testing.T) (a, b *world) {
 
 func pairWith(t testing.TB, depsOn func(*store.Store) Deps) (a, b *world) {
 	t.Helper()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	lns := [2]net.Listener{}
 	var peers []string
 	for i := range lns {

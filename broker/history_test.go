@@ -16,7 +16,6 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 )
 
 // minute ends the minute under way and writes it.
@@ -199,7 +198,7 @@ func (s repeatedWrites) WriteMinute(ctx context.Context, b store.Broker, m *stor
 
 func TestAMinuteOfUnknownOutcomeIsWrittenOnce(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serveFrom(t, pool, repeatedWrites{store.New(pool)}, nil)
 	w.one("q", "a")
 	w.minute()

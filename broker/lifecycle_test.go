@@ -170,7 +170,7 @@ func TestStartAndStop(t *testing.T) {
 // The broker serves both listeners until it stops, and leaves no socket file.
 func TestTheSocketIsServedBesideThePort(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	dir, err := os.MkdirTemp("", "q") // the folder of a test has too long a name for a socket
 	if err != nil {
 		t.Fatal(err)

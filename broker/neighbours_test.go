@@ -13,7 +13,6 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -81,7 +80,7 @@ func newSharedCell(t *testing.T) *sharedCell {
 	if runtime.GOOS != "linux" {
 		t.Skip("polls are detached only on Linux")
 	}
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	c := &sharedCell{db: &statementLog{Store: store.New(pool)}, mint: newMint(t)}
 	c.world = serveWith(t, pool, Deps{Store: c.db, Mesh: noPeers{}}, c.mint.tenancy)
 	return c

@@ -11,7 +11,6 @@ import (
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -46,7 +45,7 @@ func (f *lossy) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store
 // The response also has decided items.
 func TestUndecidedAckReportsItsOutcome(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	for outcome, decided := range map[string]bool{"unknown": true, "none": false} {
 		db := &lossy{Store: store.New(pool), decided: decided}
 		w := serveFrom(t, pool, db, nil)

@@ -88,7 +88,7 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serveFrom(t, pool, store.New(pool), func(c *Config) { m.tenancy(c); c.responseWait = time.Millisecond })
 	tenant := uuid.New()
 	busy := m.headers(tenant, wire.AccessAdmin)

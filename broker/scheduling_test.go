@@ -17,14 +17,13 @@ import (
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
 // twoTenants starts a broker for two cores, whose store refuses unscheduled calls, and has both tenants push.
 func twoTenants(t *testing.T) (w *world, noisy, quiet []string) {
 	m := newMint(t)
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := store.New(pool, store.RequireScheduling())
 	w = serveWith(t, pool, Deps{Store: db, Timers: db}, func(c *Config) { m.tenancy(c); c.cores = 2 })
 	noisy, quiet = m.headers(tenantA, wire.AccessAdmin), m.headers(tenantB, wire.AccessAdmin)
@@ -182,7 +181,7 @@ func (s rangeLog) FetchRanges(ctx context.Context, tenant uuid.UUID, entries []w
 
 func TestAWaitingFetchHoldsNoTurnAndRereadsOnlyWhatChanged(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := rangeLog{store.New(pool), make(chan string, 16)}
 	w := serveWith(t, pool, Deps{Store: db, Mesh: emptyMesh{}}, nil)
 	for _, p := range []string{"a", "b", "other"} {
@@ -234,7 +233,7 @@ func TestOnlyLargeTenantsGetOlderStatistics(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serveFrom(t, pool, slowOverview{store.New(pool)}, m.tenancy)
 	large, small := m.headers(tenantA, wire.AccessAdmin), m.headers(tenantB, wire.AccessAdmin)
 	pushAndCount := func(headers []string, wantTotal int, wantOld bool) {

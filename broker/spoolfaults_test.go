@@ -107,7 +107,7 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 // A message that may be stored already is stored in its place however old it is, unless the database still has its id.
 func TestOldUnknownOutcomeIsStoredInOrder(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serve(t, pool, nil)
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":60}}`).want(t, 200)
 	w.push(items(item("q", "a", "stored")))
@@ -129,7 +129,7 @@ func TestOldUnknownOutcomeIsStoredInOrder(t *testing.T) {
 func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	pool, dir := pgtest.New(t, migrations.Broker), t.TempDir()
+	pool, dir := pgtest.Reused(t), t.TempDir()
 	withKey := func(c *Config) { c.Encryption = ringOf(t) }
 	w := serve(t, pool, withKey)
 	w.do("POST", "/api/v1/configure", `{"queue":"secret","options":{"encryptionEnabled":true}}`).want(t, 200)

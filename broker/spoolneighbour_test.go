@@ -14,7 +14,6 @@ import (
 	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -39,7 +38,7 @@ func (s *slowHashes) Sidecar(ctx context.Context, read store.SidecarRead, each f
 func TestSpooledMessagesWaitForNoOtherTenantsLoad(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
-	m, pool, slow, neighbour := newMint(t), pgtest.New(t, migrations.Broker), uuid.New(), uuid.New()
+	m, pool, slow, neighbour := newMint(t), pgtest.Reused(t), uuid.New(), uuid.New()
 	disk := openSpool(t, spool.Config{Dir: t.TempDir(), FileBytes: 50 << 10})
 	want := map[uuid.UUID][]string{}
 	for range 5 {

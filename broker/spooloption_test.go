@@ -12,7 +12,6 @@ import (
 	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -108,7 +107,7 @@ func TestOnlyKnownUnorderedQueuesAreBufferedOnRequest(t *testing.T) {
 
 func TestSpoolFalseReportsAnUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := &forgetful{Store: store.New(pool)}
 	w := serveWith(t, pool, Deps{Store: db, Spool: openSpool(t, spool.Config{Dir: t.TempDir()})}, nil)
 	db.lost.Store(1)

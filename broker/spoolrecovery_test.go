@@ -19,7 +19,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/steady"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -140,7 +139,7 @@ func checkSpoolShares(t *testing.T, cfg spool.Config, beforeRecovery func()) {
 
 func TestFullSpoolDoesNotBlameAWorkingDatabase(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	disk := &blockedSpool{Spool: openSpool(t, spool.Config{Dir: t.TempDir(), MaxBytes: 300})}
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
 	refused := func(cause string) {
@@ -177,7 +176,7 @@ func (s *lockedQueue) PushBundleWait(ctx context.Context, segs []store.Segment) 
 
 func TestLockTimeoutIsSpooledWithoutAnOutage(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	db := &lockedQueue{Store: store.New(pool)}
 	w := serveWith(t, pool, Deps{Store: db, Spool: spoolOf(t, t.TempDir())}, nil)
 	w.buffered(items(item("locked", "a", "1")))

@@ -12,7 +12,6 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -31,7 +30,7 @@ func (s bundleSpy) TransactBundle(ctx context.Context, segs []store.Segment, gro
 }
 
 func spyOnBundles(t *testing.T, after func(store.BundleVerdict) error) *world {
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	return serveFrom(t, pool, bundleSpy{store.New(pool), after}, nil)
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -110,7 +109,7 @@ func TestSpoolDropsMessagesOfARemovedTenant(t *testing.T) {
 	testkit.SkipIfShort(t)
 	t.Parallel()
 	m := newMint(t)
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: t.TempDir()})}, m.tenancy)
 	gone, stays := uuid.New(), uuid.New()
 	operator := []string{"Authorization", m.token(wire.CellClaims{Access: wire.AccessAdmin})}

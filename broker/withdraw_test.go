@@ -17,7 +17,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/hangups"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -93,7 +92,7 @@ func TestAGatewaysHangUpWithdrawsOnlyAPushThatIsNotSent(t *testing.T) {
 	for _, kind := range []string{"socket", "stream"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			m, pool := newMint(t), pgtest.New(t, migrations.Broker)
+			m, pool := newMint(t), pgtest.Reused(t)
 			db := &observedStore{Store: store.New(pool)}
 			w := serveWith(t, pool, Deps{Store: db}, m.tenancy)
 			headers := m.headers(uuid.New(), wire.AccessReadWrite)
@@ -166,7 +165,7 @@ func TestAHangUpDuringAClaimLosesNoMessage(t *testing.T) {
 	for query, wantStatus := range map[string]int{"leaseSeconds=600": 204, "wait=true&leaseSeconds=600": 204, "autoAck=true": 200} {
 		t.Run(query, func(t *testing.T) {
 			t.Parallel()
-			pool := pgtest.New(t, migrations.Broker)
+			pool := pgtest.Reused(t)
 			db := heldClaims{store.New(pool), make(chan struct{}, 8), make(chan struct{})}
 			w := serveWith(t, pool, Deps{Store: db}, nil)
 			w.one("q", "a")

@@ -6,7 +6,6 @@ import (
 
 	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
 
@@ -78,7 +77,7 @@ func TestAJobThatAnOlderMoveStrandedReturns(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := worldOn(t, pgtest.New(t, migrations.Broker))
+			w := newWorld(t)
 			var stranded []*jobs
 			for _, nextExpiry := range []string{"NULL", "now() + interval '1 hour'"} {
 				j := w.newJobs("")

@@ -16,7 +16,6 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 )
 
 // generations lists what the generations of clients and brokers differ in, and
@@ -149,7 +148,7 @@ func testRowMaintenance(t *testing.T, _ *service) {
 }
 
 func testBuffered(t *testing.T) {
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	disk, err := spool.Open(slog.New(slog.DiscardHandler), spool.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

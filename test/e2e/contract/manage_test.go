@@ -13,7 +13,6 @@ import (
 	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -178,7 +177,7 @@ func testUnknownRouteAndHealth(t *testing.T, s *service) {
 	if o["status"] != "healthy" || o["database"] != "connected" || o["engine"] == "" || o["version"] == "" {
 		t.Errorf("%v", o)
 	}
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	lost := listen(t, broker.Deps{Store: store.New(pool), Ping: func(context.Context) error { return errors.New("gone") }}, nil)
 	if o := decode[m](t, lost.do("GET", "/health", "").want(t, 503)); o["status"] != "unhealthy" || o["database"] != "disconnected" {
 		t.Errorf("without a database: %v", o)
