@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -18,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/testkit"
@@ -103,17 +105,27 @@ func (s *system) newCluster(t *testing.T, overrides string) *cluster {
 	t.Helper()
 	ctx := t.Context()
 	c := &cluster{system: s, slug: fmt.Sprintf("c%d-%d", os.Getpid(), clusterSerial.Add(1))}
-	s.exec(t, `SELECT queengate.create_tenant($1, $1)`, c.slug)
-	err := s.db.QueryRow(ctx, `SELECT queengate.create_cluster(t.id, $1, 'dedicated-s', (SELECT slug FROM queengate.cells LIMIT 1))::text
-		FROM queengate.tenants t WHERE t.slug = $1`, c.slug).Scan(&c.id)
+	// In one transaction, so that the gateway loads one change instead of eight.
+	err := pgx.BeginFunc(ctx, s.db, func(tx pgx.Tx) error {
+		const create = `SELECT queengate.create_cluster(queengate.create_tenant($1, $1), $1, 'dedicated-s',
+			(SELECT slug FROM queengate.cells LIMIT 1))::text`
+		if err := tx.QueryRow(ctx, create, c.slug).Scan(&c.id); err != nil {
+			return err
+		}
+		var batch pgx.Batch
+		batch.Queue(sqlUnlimitedBut, c.id, unlimited, cmp.Or(overrides, "{}"))
+		for key, scopes := range map[*string][]string{
+			&c.full:    {"produce", "consume", "admin", "read"},
+			&c.produce: {"produce"}, &c.consume: {"consume"}, &c.admin: {"admin"}, &c.read: {"read"},
+		} {
+			var args []any
+			*key, args = randomKey(c.id, scopes)
+			batch.Queue(sqlIssueKey, args...)
+		}
+		return tx.SendBatch(ctx, &batch).Close()
+	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	c.override(t, overrides)
-	for key, scopes := range map[*string][]string{
-		&c.full: {"produce", "consume", "admin", "read"}, &c.produce: {"produce"}, &c.consume: {"consume"}, &c.admin: {"admin"}, &c.read: {"read"},
-	} {
-		*key = s.newKey(t, c.id, scopes)
 	}
 	c.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: 60 * time.Second}
 	t.Cleanup(c.client.CloseIdleConnections)
@@ -138,15 +150,21 @@ func (c *cluster) override(t *testing.T, overrides string) {
 	c.exec(t, sqlUnlimitedBut, c.id, unlimited, overrides)
 }
 
+const sqlIssueKey = `SELECT queengate.issue_api_key($1::uuid, $2, $3, NULL, $4)`
+
+// randomKey returns an API key, and the arguments with which sqlIssueKey stores it.
+func randomKey(cluster string, scopes []string) (key string, args []any) {
+	var secret [32]byte
+	_, _ = rand.Read(secret[:]) // it never fails
+	key = "qk_test_" + base64.RawURLEncoding.EncodeToString(secret[:])
+	hash := sha256.Sum256([]byte(key))
+	return key, []any{cluster, strings.Join(scopes, "-"), hash[:], scopes}
+}
+
 func (s *system) newKey(t *testing.T, cluster string, scopes []string) string {
 	t.Helper()
-	var secret [32]byte
-	if _, err := rand.Read(secret[:]); err != nil {
-		t.Fatal(err)
-	}
-	key := "qk_test_" + base64.RawURLEncoding.EncodeToString(secret[:])
-	hash := sha256.Sum256([]byte(key))
-	s.exec(t, `SELECT queengate.issue_api_key($1::uuid, $2, $3, NULL, $4)`, cluster, strings.Join(scopes, "-"), hash[:], scopes)
+	key, args := randomKey(cluster, scopes)
+	s.exec(t, sqlIssueKey, args...)
 	return key
 }
 

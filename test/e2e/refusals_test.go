@@ -100,6 +100,9 @@ func TestRefusals(t *testing.T) {
 			if i != j && (first.status2 != "" && second.status2 != "" || first.limit == "msgs" && second.limit == "msgs") {
 				continue // a cluster has one status, and one message bucket
 			}
+			if testing.Short() && j > i+2 {
+				continue // the order of the others follows from that of their neighbours
+			}
 			name := first.name
 			if i != j {
 				name += " before " + second.name
