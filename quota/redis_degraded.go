@@ -34,7 +34,7 @@ func (f *fleet) resume(l *ledger, t int64) {
 	acc.split(1, t)
 	// Mirror reports only the bytes stored since this measurement, so Redis needs it to count those stored before.
 	if bytes, age, ok := acc.storage.RecentMeasurement(now); ok && acc.active[limitStorage] {
-		f.sendMeasurement(s, f.scriptTime(now), age, bytes, *acc.limits.MaxRetainedBytes, acc.storage.Blocked)
+		f.sendMeasurement(s, f.scriptTime(now), age, measurement{bytes, *acc.limits.MaxRetainedBytes, acc.storage.Blocked})
 	}
 	acc.storage.Mirror(t)
 	s.epoch = f.sequence.Add(1)

@@ -101,6 +101,9 @@ func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.Storage, storage.Reserved)
 		call.storedBytes, call.Storage.Stored = storage.Unreported, storage.Stored.Take(call.t)
 		call.Storage.MinUsage, call.Storage.Block = storage.Least, storage.PendingBlock
+		if storage.Unreported > 0 || storage.Least > 0 {
+			s.storedAt = call.t
+		}
 		storage.Unreported = 0
 	}
 	if month := &acc.month; needs(limitMonth, &s.month, s.month.change != 0) {

@@ -94,9 +94,10 @@ func (f *fleet) returnAll(now time.Time) {
 	}
 }
 
-// restate makes a locked ledger's usage due.
+// restate makes a locked ledger's usage and its next measurement due.
 func (l *ledger) restate() {
 	acc, s := &l.acc, l.sync
+	s.measured = sentMeasurement{}
 	if s.storage.reportAt != never {
 		s.storage.reportAt = immediately
 	}
