@@ -194,7 +194,7 @@ type ledger struct {
 // report returns the Report of a locked ledger's current request.
 func (l *ledger) report(refusal *wire.Error) Report {
 	r := l.decision.report(refusal)
-	r.Degraded = r.Name != "" && l.syncStatus().degraded
+	r.Degraded = r.Name != "" && l.degraded()
 	return r
 }
 

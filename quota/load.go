@@ -194,18 +194,19 @@ func (g *Limiter) ensureUsage(ctx context.Context, c *plans.Cluster, force bool)
 // missingUsage reports which usage of a locked ledger must be loaded, and whether other requests may use the earlier
 // values meanwhile.
 func (g *Limiter) missingUsage(l *ledger, limits *plans.Limits) (month, storage, usable bool) {
-	acc, status := &l.acc, l.syncStatus()
+	acc := &l.acc
+	monthLost, storageLost := l.lostUsage()
 	if g.months.Store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
 		m := &acc.month
 		m.Roll(g.clock(), limits.Zone)
 		// Without Redis, only the database has the other gateways' usage.
-		divided := status.degraded || g.redis == nil && m.LoadedAt < g.peers.activeUntil.Load()
+		divided := l.degraded() || g.redis == nil && m.LoadedAt < g.peers.activeUntil.Load()
 		outdated := divided && g.clock().Unix() > m.LoadedAt
-		month = !m.Known || status.monthLost || outdated
+		month = !m.Known || monthLost || outdated
 		usable = month && m.Known
 	}
 	if g.measurer != nil && limitsStorage(limits) {
-		storage = status.storageLost || !status.mirrored && !acc.storage.Mirrored && acc.storage.Computed.IsZero()
+		storage = storageLost || !l.mirrored() && acc.storage.Computed.IsZero()
 		usable = storage && !month
 	}
 	return month, storage, usable
@@ -229,10 +230,10 @@ func (g *Limiter) loadUsage(ctx context.Context, c *plans.Cluster, l *ledger, mo
 	defer func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if status := l.syncStatus(); err != nil {
+		if err != nil {
 			err = fmt.Errorf("load usage of cluster %s: %w", c.Slug, err)
 			l.usageLoader.notBefore = g.clock().Add(failurePause)
-		} else if status.mirrored || status.degraded {
+		} else if l.mirrored() || l.degraded() {
 			l.usageLoader.notBefore = g.clock().Add(listingPause)
 		}
 		l.usageLoader.finish(err)

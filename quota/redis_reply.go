@@ -18,11 +18,6 @@ func (call *scriptCall) decode(x *redispipe.Call) bool {
 // admitted reports whether Redis has charged the request.
 func (call *scriptCall) admitted() bool { return call.Admit && !call.reply.Refused }
 
-// charged reports whether Redis has taken the Amount of the call's i-th rate.
-func (call *scriptCall) charged(i int) bool {
-	return call.admitted() && !call.Rates[i].DebitedLater && !call.reply.Rates[i].Over
-}
-
 // mirrorMaxAge is how long the mirror may justify a refusal. Refunds at other gateways can go unseen for that long.
 const mirrorMaxAge = int64(time.Second)
 
@@ -99,7 +94,7 @@ func (call *scriptCall) finish(l *ledger) {
 // undo refunds what an admitted call took in Redis.
 func (call *scriptCall) undo(s *syncState) {
 	for i, b := range call.buckets {
-		if call.charged(i) {
+		if !call.Rates[i].DebitedLater && !call.reply.Rates[i].Over {
 			b.pending.Refund += call.Rates[i].Amount
 			b.pending.Excess -= call.Rates[i].Excess
 			s.noteKey(b.key)
