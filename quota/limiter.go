@@ -1,10 +1,10 @@
 package quota
 
 import (
-	"crypto/rand"
-	"encoding/binary"
+	"context"
 	"hash/maphash"
 	"log/slog"
+	"math/rand/v2"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -68,7 +68,7 @@ func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
 		metrics: prometheus.NewRegistry(),
 	}
 	g.backend = localBackend{g}
-	g.peers.draining = make(chan struct{})
+	g.peers.draining, g.peers.drain = context.WithCancel(context.Background())
 	g.months = monthly.NewSaver(log, g.metrics, g.name, func() time.Time { return g.clock() })
 	for _, apply := range options {
 		apply(g)
@@ -88,12 +88,7 @@ func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
 func (g *Limiter) Name() string { return g.name }
 
 // newName returns a random number that is small enough to be exact as a double.
-func newName() string {
-	var b [8]byte
-	_, _ = rand.Read(b[:]) // never fails
-	random := binary.BigEndian.Uint64(b[:]) >> 13
-	return strconv.FormatUint(random|1<<50, 10)
-}
+func newName() string { return strconv.FormatUint(1<<50+rand.Uint64N(1<<50), 10) }
 
 // CheckRequestRate checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes nothing.
 //
