@@ -11,8 +11,6 @@
 --   most       storage: the limit that blocked refers to
 --   c:GATEWAY  month: that gateway's part of the usage
 
-local TICK = SECOND / 100
-
 local function load_quota(key)
   local usage, at, reservations, leases, measured, blocked, block_limit, own_usage =
     unpack(redis.call('HMGET', key, 'total', 'at', 'g', 'l', 'measured', 'blocked', 'most', 'c:' .. gateway))

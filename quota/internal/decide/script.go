@@ -10,9 +10,14 @@ import (
 //go:embed *.lua
 var files embed.FS
 
+// Prelude has the constants and functions that all scripts use.
+//
+//go:embed prelude.lua
+var Prelude string
+
 // parts lists the script's files in the order in which they are joined. Each may use the locals of those before it.
 var parts = []string{
-	"common.lua", "leases.lua", "overflow.lua", "bucket.lua", "share.lua", "bucket_store.lua", "rates.lua",
+	"prelude.lua", "common.lua", "leases.lua", "overflow.lua", "bucket.lua", "share.lua", "bucket_store.lua", "rates.lua",
 	"names.lua", "quotas.lua", "slots.lua", "main.lua",
 }
 

@@ -22,19 +22,14 @@ type batch []*Call
 // batchesOf groups calls into batches, keeping the order within each cluster.
 func batchesOf(calls []*Call) []batch {
 	runs := make([]batch, 0, len(calls))
-	var open map[string]int // batches that may grow, by cluster
-	if len(calls) > 1 {
-		open = make(map[string]int)
-	}
+	open := map[string]int{} // batches that may grow, by cluster
 	for i, x := range calls {
 		cluster := HashTag(x.Keys[0])
 		if at, ok := open[cluster]; ok && runs[at].accepts(x) {
 			runs[at] = append(runs[at], x)
 			continue
 		}
-		if open != nil {
-			open[cluster] = len(runs)
-		}
+		open[cluster] = len(runs)
 		runs = append(runs, calls[i:i+1:i+1])
 	}
 	return runs
@@ -69,10 +64,8 @@ func (r batch) distribute(reply *redis.Cmd) error {
 		return r[0].Err
 	}
 	if r[0].Script != Decide {
-		var err error
-		r[0].Numbers, err = reply.Int64Slice()
-		r[0].Err = err
-		return err
+		r[0].Numbers, r[0].Err = reply.Int64Slice()
+		return r[0].Err
 	}
 	texts, err := reply.StringSlice()
 	if err == nil && len(texts) != len(r) {

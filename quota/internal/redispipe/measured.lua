@@ -7,8 +7,6 @@
 -- It unblocks pushes at 90 % of the limit, or if that has changed. Near the limit it recalls the leases, which add up to at
 -- most 1/64 of it. It ignores a measurement that is older than the last.
 
-local floor = math.floor
-local TICK, DAY_MS = 1e4, 86400e3 -- as in the decision script
 local at, measured, limit = time_of(ARGV[1]) - ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 
 local usage, included, blocked, edited = measured, {}, '0', false

@@ -5,8 +5,6 @@
 --
 -- A gateway's part never decreases, so a stale row changes nothing.
 
-local DAY_MS = 86400e3
-
 local added = 0
 for i = 1, #ARGV, 2 do
   local field, loaded = 'c:' .. ARGV[i], tonumber(ARGV[i + 1])

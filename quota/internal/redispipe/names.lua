@@ -14,12 +14,12 @@
 
 local now = time_of(ARGV[1])
 local op, listing_start = ARGV[2], tonumber(ARGV[3])
-local TTL = 86400000
+local TTL = DAY_MS
 local partitions_prefix = KEYS[2] .. ':'
 
 -- A reservation outlives its request if a call to Redis timed out or its gateway died. A listing therefore ends those that are over
--- two seconds old. If the push was only slow, the broker still enforces the count. RESERVATION_TTL is that of decide/common.lua.
-local RESERVATION_TTL, RESERVATION_GRACE = 60e6, 2e6
+-- two seconds old. If the push was only slow, the broker still enforces the count.
+local RESERVATION_GRACE = 2 * SECOND
 local unlisted_from, unlisted_to = '(' .. digits(-listing_start), digits(listing_start - RESERVATION_GRACE + RESERVATION_TTL)
 
 if op == 'finish' then

@@ -108,7 +108,9 @@ func (p *Pipeline) Await(lane byte, x *Call) {
 	l := &p.lanes[lane%LaneCount]
 	if l.enter() {
 		p.roundTrip(l)
-		p.leave(l)
+		if !l.leave() {
+			p.drains.Go(func() { p.drain(l) })
+		}
 	}
 	<-x.Done
 }
@@ -132,27 +134,18 @@ func (l *lane) enter() bool {
 	return true
 }
 
-// leave releases the lane, or hands it to a goroutine if more calls have been queued.
-func (p *Pipeline) leave(l *lane) {
+// leave releases the lane, unless more calls have been queued. It reports whether it did.
+func (l *lane) leave() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.queue) == 0 {
-		l.busy = false
-		return
-	}
-	p.drains.Go(func() { p.drain(l) })
+	l.busy = len(l.queue) > 0
+	return !l.busy
 }
 
+// drain makes round trips until a lane that the caller has entered is empty.
 func (p *Pipeline) drain(l *lane) {
-	for {
+	for !l.leave() {
 		p.roundTrip(l)
-		l.mu.Lock()
-		if len(l.queue) == 0 {
-			l.busy = false
-			l.mu.Unlock()
-			return
-		}
-		l.mu.Unlock()
 	}
 }
 
@@ -183,18 +176,14 @@ func (p *Pipeline) roundTrip(l *lane) {
 // exchange executes the calls in one round trip, or two if Redis lacks a script. It returns the first error.
 func (p *Pipeline) exchange(calls []*Call) error {
 	if p.Unavailable.Load() {
-		for _, x := range calls {
-			x.Err = ErrUnavailable
-		}
+		setError(calls, ErrUnavailable)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), p.Budget)
 	defer cancel()
 	if !p.Loaded.Load() {
 		if err := p.EachPrimary(ctx, loadScripts); err != nil {
-			for _, x := range calls {
-				x.Err = err
-			}
+			setError(calls, err)
 			return err
 		}
 		p.Loaded.Store(true)
@@ -234,12 +223,15 @@ func (p *Pipeline) round(ctx context.Context, calls []*Call, whole bool) (unknow
 		if !whole && strings.HasPrefix(err.Error(), "NOSCRIPT") {
 			unknown = append(unknown, r...)
 		}
-		err = fmt.Errorf("run Redis script: %w", err)
-		for _, x := range r {
-			x.Err = err
-		}
+		setError(r, fmt.Errorf("run Redis script: %w", err))
 	}
 	return unknown
+}
+
+func setError(calls []*Call, err error) {
+	for _, x := range calls {
+		x.Err = err
+	}
 }
 
 // Fail marks Redis as unavailable.
@@ -257,12 +249,6 @@ func (p *Pipeline) Failure() error {
 		return *err
 	}
 	return nil
-}
-
-// Try runs one call outside the lanes, even during an outage. Heartbeats use it to detect recovery.
-func (p *Pipeline) Try(ctx context.Context, x *Call) error {
-	x.Numbers, x.Err = x.Script.Eval(ctx, p.Client(), x.Keys, x.Args...).Int64Slice()
-	return x.Err
 }
 
 // Close waits for what is in flight and closes the connections.

@@ -2,6 +2,7 @@ package redispipe
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,10 +23,7 @@ var (
 type dialer func(context.Context) (net.Conn, error)
 
 func dialers(o redis.Options, addresses ...string) (list []dialer) {
-	dial, network := dialerOrDefault(o.Dialer, o.TLSConfig), o.Network
-	if network == "" {
-		network = "tcp"
-	}
+	dial, network := dialerOrDefault(o.Dialer, o.TLSConfig), cmp.Or(o.Network, "tcp")
 	for _, address := range addresses {
 		list = append(list, func(ctx context.Context) (net.Conn, error) { return dial(ctx, network, address) })
 	}

@@ -13,9 +13,6 @@ import (
 //go:embed *.lua
 var scriptFiles embed.FS
 
-//go:embed prelude.lua
-var prelude string
-
 // sources holds the text of every script, for loading into Redis.
 var sources []string
 
@@ -37,7 +34,7 @@ func newScript(file string) *redis.Script {
 	if err != nil {
 		panic(err) // the files are embedded
 	}
-	return register(prelude + string(text))
+	return register(decide.Prelude + string(text))
 }
 
 func register(source string) *redis.Script {
