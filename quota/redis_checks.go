@@ -105,6 +105,6 @@ func (v *redisVerdict) count(c *limit.CountChange) {
 	}
 	if v.decided(limitPartitions) {
 		c.Partitions = max(c.Partitions, int(v.names.Partitions))
-		c.Grows, c.GrowsTo = v.names.GrowsTo > 0, int(v.names.GrowsTo)
+		c.GrowsTo = int(v.names.GrowsTo)
 	}
 }

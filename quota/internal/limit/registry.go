@@ -24,6 +24,8 @@ var errTooManyChanges = errors.New("too many changes during the listing")
 // pair is the underlying type of quota.Pair.
 type pair = struct{ Queue, Partition string }
 
+func hasNamedPartition(p pair) bool { return p.Partition != "" && p.Partition != wire.DefaultPartition }
+
 // Registry tracks a cluster's queues and partitions by 64-bit hashes, keyed at start so that clients cannot craft
 // collisions. A collision can only admit a name, which the broker then counts exactly.
 //
@@ -74,9 +76,8 @@ type CountChange struct {
 	Reservations []NameReservation // names that are not yet confirmed
 	Queues       int               // existing
 	NewQueues    int
-	Partitions   int  // of the fullest queue it touches, with the new ones
-	Grows        bool // some queue gets a new named partition
-	GrowsTo      int  // the fullest of those queues, with the new ones
+	Partitions   int // of the fullest queue it touches, with the new ones
+	GrowsTo      int // the same among the queues that get a new named partition; 0 if none does
 }
 
 func (r *Registry) Hash(name string) uint64 { return maphash.String(r.Seed, name) }
@@ -92,7 +93,7 @@ func Preview[P ~pair](r *Registry, pairs []P, partitions bool, scratch []NameRes
 		if names == nil || !names.known {
 			s.Reservations = append(s.Reservations, NameReservation{queue: q, fresh: names == nil})
 		}
-		if !partitions || p.Partition == "" || p.Partition == wire.DefaultPartition {
+		if !partitions || !hasNamedPartition(p) {
 			continue
 		}
 		part := r.Hash(p.Partition)
@@ -132,7 +133,7 @@ func (s *CountChange) count(r *Registry) {
 		if names := r.Queues[queue]; names != nil {
 			fresh += len(names.Partitions)
 		}
-		s.Grows, s.GrowsTo = true, max(s.GrowsTo, fresh)
+		s.GrowsTo = max(s.GrowsTo, fresh)
 		s.Partitions = max(s.Partitions, fresh)
 	}
 }
@@ -142,7 +143,7 @@ func Unknown[P ~pair](r *Registry, pairs []P, partitions bool) (unknown []P) {
 	for i := range pairs {
 		p := pair(pairs[i])
 		names := r.Queues[r.Hash(p.Queue)]
-		named := partitions && p.Partition != "" && p.Partition != wire.DefaultPartition
+		named := partitions && hasNamedPartition(p)
 		if names != nil && names.known {
 			if !named {
 				continue
@@ -195,19 +196,25 @@ func (r *Registry) entry(queue uint64) *QueueNames {
 // come later; the next listing corrects any excess.
 func (r *Registry) Confirm(holds []NameReservation) {
 	for _, h := range holds {
-		names := r.entry(h.queue)
-		names.known, names.Reserved = true, 0
-		if h.named {
-			if _, ok := names.Partitions[h.partition]; !ok {
-				r.Names++
-			}
-			names.Partitions[h.partition] = 0
-		}
+		r.markExisting(h)
 		r.note(change{NameReservation: h})
 	}
 	if r.Names > MaxNames {
 		r.Forget()
 	}
+}
+
+// markExisting confirms a name, and the queue of a partition.
+func (r *Registry) markExisting(h NameReservation) {
+	names := r.entry(h.queue)
+	names.known, names.Reserved = true, 0
+	if !h.named {
+		return
+	}
+	if _, ok := names.Partitions[h.partition]; !ok {
+		r.Names++
+	}
+	names.Partitions[h.partition] = 0
 }
 
 // Release frees reserved names that were not created. Names confirmed by another admission stay.
@@ -276,15 +283,7 @@ func (r *Registry) Begin() *Registry {
 
 // Add collects one pair of a listing; false means that the cluster has more names than a gateway counts.
 func (r *Registry) Add(p pair, partitions bool) bool {
-	names := r.entry(r.Hash(p.Queue))
-	names.known = true
-	if partitions && p.Partition != "" && p.Partition != wire.DefaultPartition {
-		part := r.Hash(p.Partition)
-		if _, ok := names.Partitions[part]; !ok {
-			r.Names++
-			names.Partitions[part] = 0
-		}
-	}
+	r.markExisting(NameReservation{queue: r.Hash(p.Queue), partition: r.Hash(p.Partition), named: partitions && hasNamedPartition(p)})
 	return r.Names <= MaxNames
 }
 
@@ -302,12 +301,8 @@ func (r *Registry) Adopt(listed *Registry, partitions bool) error {
 	for _, c := range journal {
 		if c.deleted {
 			delete(listed.Queues, c.queue)
-			continue
-		}
-		names := listed.entry(c.queue)
-		names.known = true
-		if c.named {
-			names.Partitions[c.partition] = 0
+		} else {
+			listed.markExisting(c.NameReservation)
 		}
 	}
 	for queue, old := range r.Queues {
