@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"hash/maphash"
 	"strconv"
 	"time"
 
@@ -36,10 +35,6 @@ type account struct {
 	open     int // admissions not yet ended
 	refusals fair.RefusalBudget
 	touched  int64 // time of the last request, on the limiter's clock
-}
-
-func newAccount(seed maphash.Seed) account {
-	return account{gateways: 1, names: limit.Registry{Seed: seed}}
 }
 
 // apply puts a plan in force. Balances are kept.
@@ -110,7 +105,7 @@ func (acc *account) configure(i limitID, k *keyAccount, now int64) {
 	b.Configure(acc.perGateway(rate), acc.perGateway(whole), now)
 	b.Largest = max(b.Burst, whole)
 	if b.Rate != oldRate || b.Burst != oldBurst {
-		b.Forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
+		b.Level = max(b.Level, lowestLevel(i, b)) // debt from a larger plan must not outlast it
 	}
 	b.SetShareKind(acc.shareKind(i))
 }
@@ -220,13 +215,6 @@ func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil &&
 
 // countsNames reports whether the plan has a cap on queues or partitions.
 func (acc *account) countsNames() bool { return acc.active[limitQueues] || acc.active[limitPartitions] }
-
-// refill brings the cluster's buckets up to now.
-func (acc *account) refill(now int64) {
-	for _, i := range clusterRates {
-		acc.buckets[i].Refill(now)
-	}
-}
 
 // idle reports whether all buckets are full, no backlog remains and no admission is open.
 func (acc *account) idle(now time.Time, t int64) bool {

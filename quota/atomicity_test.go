@@ -36,7 +36,9 @@ func booksOf(g *Limiter, c *plans.Cluster, now time.Time) books {
 	l := g.open(c, g.at(now))
 	defer l.mu.Unlock()
 	acc := &l.acc
-	acc.refill(g.at(now))
+	for _, i := range clusterRates {
+		acc.buckets[i].Refill(g.at(now))
+	}
 	acc.month.Roll(now, "")
 	b := books{
 		Requests: acc.buckets[limitRequests], Messages: acc.buckets[limitMessages], Delivery: acc.buckets[limitDelivery], Names: acc.names.Names, Storage: acc.storage, Month: acc.month,

@@ -140,9 +140,6 @@ func growth(rate, dt, rem int64) (grown, left int64) {
 	return int64(q), int64(r)
 }
 
-// Forgive ends debt below floor.
-func (b *Bucket) Forgive(floor int64) { b.Level = max(b.Level, floor) }
-
 // Take removes n, which the caller has checked to fit or to be owed.
 func (b *Bucket) Take(n int64) {
 	if b.Level -= n; b.Share.Kind != MessageShare {

@@ -40,18 +40,16 @@ func (m *Month) Roll(now time.Time, zone plans.Zone) {
 	m.begin, m.End = begin.Unix(), end.Unix()
 	switch id {
 	case m.Month:
+		return
 	case m.Past.Month: // the tenant moved west within hours of the turn
 		m.Past, m.MonthCount = m.MonthCount, m.Past
 		m.Known, m.PastKnown = m.PastKnown, m.Known
-		m.renew()
 	default:
 		m.Past, m.MonthCount = m.MonthCount, MonthCount{Month: id}
 		m.Known, m.PastKnown = false, m.Known
-		m.renew()
 	}
+	m.Others, m.Reserved, m.Anchor, m.Warned = 0, 0, 0, 0
 }
-
-func (m *Month) renew() { m.Others, m.Reserved, m.Anchor, m.Warned = 0, 0, 0, 0 }
 
 // ZoneChanged makes the next Roll recompute the month's bounds.
 func (m *Month) ZoneChanged() { m.begin, m.End = 0, 0 }

@@ -12,7 +12,7 @@ import (
 // File keeps unsaved counts across restarts; see meter.File. Calls are serial.
 type File interface {
 	Read() ([]meter.Unsaved, error)
-	Write([]meter.Unsaved) error // replaces the content
+	Write([]meter.Unsaved) error // replaces the content; an empty list clears it
 }
 
 // readFile recovers, once, the counts that earlier runs could not save.
