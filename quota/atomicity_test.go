@@ -58,9 +58,7 @@ func booksOf(g *Limiter, c *plans.Cluster, now time.Time) books {
 			b.Keys[id] = own
 		}
 	}
-	for _, a := range acc.parked {
-		b.Parked = append(b.Parked, a.deadline)
-	}
+	b.Parked = append(b.Parked, acc.parked...)
 	for q, names := range acc.names.Queues {
 		n := *names
 		n.Partitions = maps.Clone(names.Partitions)

@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"container/heap"
 	"slices"
 	"testing"
 	"time"
@@ -20,21 +19,19 @@ func TestSlotsKnowTheEarliestDeadline(t *testing.T) {
 		for range rapid.IntRange(1, 100).Draw(t, "steps") {
 			if len(parked) == 0 || rapid.IntRange(0, 2).Draw(t, "op") > 0 {
 				a := &Admission{deadline: rapid.Int64Range(0, 50).Draw(t, "deadline")}
-				heap.Push(&s, a)
+				s.add(a.deadline)
 				parked = append(parked, a)
 			} else {
 				i := rapid.IntRange(0, len(parked)-1).Draw(t, "who")
 				a := parked[i]
 				parked = slices.Delete(parked, i, i+1)
-				heap.Remove(&s, int(a.heapIndex))
+				s.remove(a.deadline)
 			}
 			if len(s) != len(parked) {
 				t.Fatalf("%d slots, want %d", len(s), len(parked))
 			}
-			for i, a := range s {
-				if int(a.heapIndex) != i {
-					t.Fatalf("slot %d thinks it is %d", i, a.heapIndex)
-				}
+			if !slices.IsSorted(s) {
+				t.Fatalf("the deadlines are out of order: %v", s)
 			}
 			got, ok := s.earliest()
 			if ok != (len(parked) > 0) {
