@@ -74,9 +74,6 @@ func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
 		apply(g)
 	}
 	g.idle, _ = g.lister.(idleCounter)
-	if g.lister != nil && g.redis != nil {
-		g.lister = redisLister{g.redis, g.lister}
-	}
 	g.registerGauges()
 	if g.registerer != nil {
 		g.registerer.MustRegister(g)

@@ -134,7 +134,7 @@ func (g *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, pa
 		l.nameLoader.notBefore = g.clock().Add(pause)
 		l.nameLoader.finish(err)
 	}()
-	if err := g.lister.ListNames(ctx, c, func(p Pair) error {
+	if err := g.redis.listNames(ctx, g.lister, c, func(p Pair) error {
 		received++
 		if !listed.Add(p, partitions) {
 			return limit.ErrTooManyNames
