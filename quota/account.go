@@ -213,9 +213,6 @@ func floorDiv(a, b int64) int64 {
 
 func same[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// countsNames reports whether the plan has a cap on queues or partitions.
-func (acc *account) countsNames() bool { return acc.active[limitQueues] || acc.active[limitPartitions] }
-
 // idle reports whether all buckets are full, no backlog remains and no admission is open.
 func (acc *account) idle(now time.Time, t int64) bool {
 	for i, k := range acc.rates {

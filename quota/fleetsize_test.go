@@ -50,7 +50,7 @@ func TestTheNumberOfGatewaysIsRemembered(t *testing.T) {
 	}
 	g := w.limiter(nil)
 	w.known, w.remember = 0, nil
-	g.fleet().beats.seenAt = start
+	g.fleet().seenAt = start
 	beat := func(after time.Duration, limiters ...*Limiter) {
 		for range 2 {
 			for _, other := range limiters {

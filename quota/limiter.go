@@ -112,7 +112,7 @@ func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admissi
 	for _, key := range req.OtherKeys {
 		part, report, err := g.admit(c, req.partOf(key), now)
 		if err != nil {
-			g.refundParts(parts, now)
+			g.Refund(parts, now)
 			return nil, report, err
 		}
 		part.parts = parts
@@ -120,7 +120,7 @@ func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admissi
 	}
 	adm, report, err := g.admit(c, req, now)
 	if err != nil {
-		g.refundParts(parts, now)
+		g.Refund(parts, now)
 		return nil, report, err
 	}
 	adm.parts = parts

@@ -69,11 +69,8 @@ func (b *Bucket) Configure(rate, burst, now int64) {
 		burst = max(burst, Token)
 	}
 	if !b.Configured {
-		*b = Bucket{Rate: rate, Burst: burst, Capacity: burst, Largest: burst, Level: burst, At: now, Configured: true}
-		b.Window = b.UntilGrown(burst)
-		return
-	}
-	if b.Rate == rate && b.Burst == burst {
+		*b = Bucket{Level: burst, At: now, Configured: true}
+	} else if b.Rate == rate && b.Burst == burst {
 		return
 	}
 	b.Refill(now)

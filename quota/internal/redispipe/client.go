@@ -254,11 +254,3 @@ func (c *connection) Listen(ctx context.Context, channel string, silence time.Du
 		}
 	}
 }
-
-func (c *connection) disconnect() error {
-	err := c.client.Close()
-	if client := c.detected.Load(); client != nil {
-		err = errors.Join(err, (*client).Close())
-	}
-	return err
-}

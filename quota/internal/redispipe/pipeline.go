@@ -254,7 +254,11 @@ func (p *Pipeline) Failure() error {
 // Close waits for what is in flight and closes the connections.
 func (p *Pipeline) Close() error {
 	p.drains.Wait()
-	if err := p.disconnect(); err != nil {
+	err := p.client.Close()
+	if client := p.detected.Load(); client != nil {
+		err = errors.Join(err, (*client).Close())
+	}
+	if err != nil {
 		return fmt.Errorf("close redis: %w", err)
 	}
 	return nil
