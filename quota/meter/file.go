@@ -89,7 +89,7 @@ func (f *File) Write(all []Unsaved) error {
 	lines := json.NewEncoder(&rest)
 	for _, u := range all {
 		for _, c := range u.Counts {
-			if err := lines.Encode(entry{u.Gateway, c.Cluster, c.Month.first().Format(monthForm), c.Messages}); err != nil {
+			if err := lines.Encode(entry{u.Gateway, c.Cluster, c.Month.String(), c.Messages}); err != nil {
 				return fmt.Errorf("write unsaved months: %w", err)
 			}
 		}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 )
@@ -93,12 +94,9 @@ type openRecord struct {
 // unsaved usage is kept in memory. gateway is the number under which this run saves monthly usage.
 func OpenJournal(log *slog.Logger, store *Store, dir, gateway string, reg prometheus.Registerer) (*Journal, error) {
 	j := &Journal{log: log, store: store, dir: dir, gateway: gateway, flushing: semaphore.NewWeighted(1)}
-	j.dropped = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "queengate_usage_dropped_total", Help: "Usage records lost because the journal was full or damaged.",
-	})
-	reg.MustRegister(j.dropped, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "queengate_usage_unsaved_batches", Help: "Journal batches of 256 KiB that are not yet in the control database. Those still being filled count as one.",
-	}, j.backlog))
+	j.dropped = metric.Counter(reg, "queengate_usage_dropped_total", "Usage records lost because the journal was full or damaged.")
+	metric.GaugeFunc(reg, "queengate_usage_unsaved_batches",
+		"Journal batches of 256 KiB that are not yet in the control database. Those still being filled count as one.", j.backlog)
 	if dir == "" {
 		return j, nil
 	}
@@ -139,10 +137,10 @@ func (j *Journal) unsaved() int {
 	return len(j.batches)
 }
 
-func (j *Journal) backlog() float64 {
+func (j *Journal) backlog() int64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return float64(len(j.batches) - max(0, j.open-1))
+	return int64(len(j.batches) - max(0, j.open-1))
 }
 
 // Add counts u. It does I/O only if a batch fills up before the next one is prepared.

@@ -1,9 +1,6 @@
 package meter
 
-import (
-	"fmt"
-	"time"
-)
+import "time"
 
 // Month is a calendar month, of no zone: twelve times the year, and the months since January. The zero value is none.
 type Month int32
@@ -55,10 +52,7 @@ func (m Month) begin(zone *time.Location) time.Time {
 func (m Month) date() (int, time.Month) { return int(m) / 12, time.Month(m%12 + 1) }
 
 // String returns the month as 2006-01.
-func (m Month) String() string {
-	year, mo := m.date()
-	return fmt.Sprintf("%04d-%02d", year, mo)
-}
+func (m Month) String() string { return m.first().Format(monthForm) }
 
 // first is the month as the database has it.
 func (m Month) first() time.Time {

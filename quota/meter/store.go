@@ -29,7 +29,7 @@ type Warning struct {
 	Allowance int64
 }
 
-// Store keeps months in the control database, and who decides without Redis (alone.go). Its writes take no lock that writers of the catalogue want.
+// Store keeps usage and the list of gateways in the control database. Its writes take no lock that writers of the catalogue want.
 type Store struct{ pool pg.Pool }
 
 // NewStore returns the store of a control database. It does no I/O.
@@ -45,10 +45,7 @@ const (
 
 // Load returns what each gateway has counted of a month, by its name; none when nobody has. One read.
 func (s *Store) Load(ctx context.Context, cluster uuid.UUID, m Month) (map[string]int64, error) {
-	rows, err := s.pool.Query(ctx, sqlLoad, cluster, m.first())
-	if err != nil {
-		return nil, pg.Error("load month", err)
-	}
+	rows, _ := s.pool.Query(ctx, sqlLoad, cluster, m.first()) // ForEachRow returns the error
 	counted := map[string]int64{}
 	var gateway string
 	var messages int64
@@ -71,10 +68,7 @@ func (s *Store) Save(ctx context.Context, gateway string, counts []Count) (total
 	for i, c := range counts {
 		clusters[i], months[i], messages[i] = c.Cluster, c.Month.first(), c.Messages
 	}
-	rows, err := s.pool.Query(ctx, sqlSave, gateway, clusters, months, messages)
-	if err != nil {
-		return nil, pg.Error("save months", err)
-	}
+	rows, _ := s.pool.Query(ctx, sqlSave, gateway, clusters, months, messages) // CollectRows returns the error
 	totals, err = pgx.CollectRows(rows, pgx.RowTo[int64])
 	if err != nil {
 		return nil, pg.Error("save months", err)
