@@ -19,6 +19,9 @@ const LaneCount = 2
 // maxPipeline bounds the calls of one round trip, so that a burst does not keep Redis from the other gateways for long.
 const maxPipeline = 128
 
+// maxClusters bounds the clusters of one round trip. Each needs a script of its own, which costs far more than a call in a batch.
+const maxClusters = 32
+
 // maxQueue bounds the calls waiting in a lane. Beyond it Redis is too slow and counts as unavailable.
 const maxQueue = 1 << 15
 
@@ -152,8 +155,9 @@ func (p *Pipeline) drain(l *lane) {
 // roundTrip makes one round trip for the head of the queue.
 func (p *Pipeline) roundTrip(l *lane) {
 	l.mu.Lock()
-	n := 0
-	for room := maxPipeline; n < len(l.queue) && room > 0; n++ {
+	n, clusters := 0, map[string]bool{}
+	for room := maxPipeline; n < len(l.queue) && room > 0 && len(clusters) < maxClusters; n++ {
+		clusters[HashTag(l.queue[n].Keys[0])] = true
 		room -= max(1, l.queue[n].Cost)
 	}
 	calls := append([]*Call(nil), l.queue[:n]...)

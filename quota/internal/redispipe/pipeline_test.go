@@ -24,3 +24,17 @@ func TestARoundTripHasFewCostlyCalls(t *testing.T) {
 		t.Errorf("the round trips had %v calls; error %v", sizes, err)
 	}
 }
+
+// After a pause of the gateway or of Redis, decisions of many clusters wait at once. Together they could exceed the budget.
+func TestARoundTripServesFewClusters(t *testing.T) {
+	var sizes []int
+	p := Pipeline{Budget: time.Minute, Observe: func(calls int, _ time.Duration, _ error) { sizes = append(sizes, calls) }}
+	p.Configure(redistest.Options(t), nil, nil)
+	for range 70 {
+		p.Send(0, &Call{Script: Month, Keys: []string{"test:{" + uuid.NewString() + "}"}})
+	}
+	p.Flush(0)
+	if err := p.Close(); err != nil || !slices.Equal(sizes, []int{32, 32, 6}) {
+		t.Errorf("the round trips had %v calls; error %v", sizes, err)
+	}
+}
