@@ -160,8 +160,3 @@ func (f *fleet) mirrorQuotas(l *ledger, call *scriptCall) {
 		}
 	}
 }
-
-// lacksUsage reports, for each quota, whether the call was to enforce it although Redis does not know its usage.
-func (call *scriptCall) lacksUsage() (month, storage bool) {
-	return call.Month.Mode == decide.Enforce && !call.reply.Month.Known, call.Storage.Mode == decide.Enforce && !call.reply.Storage.Known
-}

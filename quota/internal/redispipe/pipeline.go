@@ -70,7 +70,7 @@ type Pipeline struct {
 	lanes       [LaneCount]lane
 	drains      sync.WaitGroup
 
-	Observe func(calls int, d time.Duration, err error)
+	Observe func(calls int, d time.Duration, err error) // called after each round trip
 }
 
 type lane struct {
@@ -166,9 +166,7 @@ func (p *Pipeline) roundTrip(l *lane) {
 
 	began := time.Now()
 	err := p.exchange(calls)
-	if p.Observe != nil {
-		p.Observe(len(calls), time.Since(began), err)
-	}
+	p.Observe(len(calls), time.Since(began), err)
 	if err != nil {
 		p.Fail(err)
 	}
