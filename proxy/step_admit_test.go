@@ -3,6 +3,7 @@ package proxy
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/hangups"
@@ -13,7 +14,8 @@ const delayedGauge = "queengate_quota_delayed_requests"
 
 // delayedPush returns a gateway and the connection of a push that would wait there for 24 seconds.
 func delayedPush(t *testing.T) (*world, *wireConn) {
-	w := setup(t, options{contents: func(w *world) {
+	// A gateway that stops keeps the push for half of DrainTime.
+	w := setup(t, options{config: func(c *Config) { c.DrainTime = 10 * time.Second }, contents: func(w *world) {
 		l := &w.cluster.Limits
 		l.RequestsPerSecond, l.RequestsBurst, l.MaxDelayMillis = one(1.0/24), one(1.0), one(int64(25_000))
 	}})
@@ -60,7 +62,8 @@ func TestADelayedPush(t *testing.T) {
 				w.t.Errorf("%d pushes reached the broker, want 1", len(w.broker.seen))
 			}
 		},
-		"leaves no time for the next: 429, or 204 for a waiting pop": func(w *world, _ *wireConn) {
+		"leaves no time for the next: 429, or 204 for a waiting pop": func(w *world, c *wireConn) {
+			defer c.giveUp() // or the gateway would wait for the push when it stops
 			w.wantStatus(w.ask(w.push(aPush)), 429)
 			w.wantStatus(w.ask(w.head("GET", "/api/v1/pop/queue/q")), 429)
 			w.wantStatus(w.ask(w.head("GET", waiting)), 204)

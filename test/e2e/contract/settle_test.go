@@ -96,15 +96,19 @@ func testUnchargedRedelivery(t *testing.T, s *service) {
 	if g := s.some("retried").Messages[0]; g.DeliveryAttempt != times+1 {
 		t.Errorf("after %d retries: %+v", times, g)
 	}
-	// The shortest lease is a second: twenty of them run out while the other lines are tested.
+	// The shortest lease is a second, so the quick run lets only five expire. That is still above the default retry limit.
+	expiries := times
+	if testing.Short() {
+		expiries = 5
+	}
 	s.push("expired", "Default", "a")
-	for i := range times {
+	for i := range expiries {
 		if g := s.some("expired?leaseSeconds=1&wait=true&timeout=30000").Messages[0]; g.DeliveryAttempt != i+1 {
 			t.Fatalf("delivery %d: %+v", i+1, g)
 		}
 	}
-	if g := s.some("expired?wait=true&timeout=30000").Messages[0]; g.DeliveryAttempt != times+1 {
-		t.Errorf("after %d expiries: %+v", times, g)
+	if g := s.some("expired?wait=true&timeout=30000").Messages[0]; g.DeliveryAttempt != expiries+1 {
+		t.Errorf("after %d expiries: %+v", expiries, g)
 	}
 	if l := append(s.letters("queue=retried"), s.letters("queue=expired")...); len(l) > 0 {
 		t.Errorf("dead letters: %v", l)
