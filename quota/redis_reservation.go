@@ -97,13 +97,13 @@ func (f *fleet) addQuotas(call *scriptCall, l *ledger) {
 			call.Slots.UntilFree = time.Duration(max(0, deadline-call.t)).Microseconds()
 		}
 	}
-	if storage := &acc.storage; needs(limitStorage, &s.storage, s.storage.change != 0 || storage.Least > 0) {
+	// A gateway that stored nothing during an outage has only Redis's earlier figure, which may be long out of date.
+	storage := &acc.storage
+	storedInOutage := storage.Least > 0 && storage.Unreported > 0
+	if needs(limitStorage, &s.storage, s.storage.change != 0 || storedInOutage) {
 		call.Storage = f.newQuota(call, l, limitStorage, &s.storage, s.keys.Storage, storage.Reserved)
 		call.storedBytes, call.Storage.Stored = storage.Unreported, storage.Stored.Take(call.t)
 		call.Storage.MinUsage, call.Storage.Block = storage.Least, storage.PendingBlock
-		if storage.Unreported > 0 || storage.Least > 0 {
-			s.storedAt = call.t
-		}
 		storage.Unreported = 0
 	}
 	if month := &acc.month; needs(limitMonth, &s.month, s.month.change != 0) {

@@ -94,10 +94,9 @@ func (f *fleet) returnAll(now time.Time) {
 	}
 }
 
-// restate makes a locked ledger's usage and its next measurement due.
+// restate makes a locked ledger's usage due.
 func (l *ledger) restate() {
 	acc, s := &l.acc, l.sync
-	s.measured = sentMeasurement{}
 	if s.storage.reportAt != never {
 		s.storage.reportAt = immediately
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/redis/go-redis/v9"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/plans"
@@ -50,7 +49,7 @@ func (l *leaseTest) storageUsed() int64 {
 	return *l.gateways[0].Status(l.t.Context(), l.cluster, l.now).Limits[limitStorage].Used
 }
 
-func TestAPushAMinuteCostsTwoMeasurementsInRedis(t *testing.T) {
+func TestAPushAMinuteCostsOneMeasurementInRedis(t *testing.T) {
 	t.Parallel()
 	l := newLeaseTest(t, 2, 0, free)
 	l.each(func(g *Limiter) { l.mustSend(g, bytesOf(0)) })
@@ -60,8 +59,8 @@ func TestAPushAMinuteCostsTwoMeasurementsInRedis(t *testing.T) {
 		for range time.Minute / measureEvery {
 			sent += l.measureRound(100 * (minute + 1))
 		}
-		if sent != 2 {
-			t.Errorf("minute %d: %d measurements went to Redis, want one for the push and one repetition", minute, sent)
+		if sent != 1 {
+			t.Errorf("minute %d: %d measurements went to Redis, want the one after the push", minute, sent)
 		}
 	}
 }
@@ -72,9 +71,7 @@ func TestAnUnchangedMeasurementCorrectsTheEstimateAfterAPush(t *testing.T) {
 	for gateway := range 2 {
 		l := newQuietCluster(t)
 		l.mustSend(l.gateways[gateway], bytesOf(100))
-		for range 1 + gateway { // the measuring gateway learns of the other's push a round later
-			l.measureRound(500)
-		}
+		l.measureRound(500)
 		if used := l.storageUsed(); used != 500 {
 			t.Errorf("after a push through gateway %d, the estimate is %d bytes, want 500", gateway, used)
 		}
@@ -94,14 +91,18 @@ func TestAnUnchangedMeasurementIsSentWhenRedisMayNeedIt(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(*leaseTest){
 		"the limit is edited": func(l *leaseTest) { l.cluster = edited(l.cluster, retained(2000)) },
-		"a call timed out":    func(l *leaseTest) { timeOut(l.gateways[0]) },
+		"another gateway measured more": func(l *leaseTest) {
+			l.pass(time.Second)
+			l.gateways[1].Measured(l.cluster, Usage{RetainedBytes: 1000, Since: l.now})
+			heard(l.gateways[1])
+		},
 		"Redis lost its data": func(l *leaseTest) {
 			client := l.gateways[0].fleet().pipe.Client()
 			client.Del(l.t.Context(), client.Keys(l.t.Context(), l.world.prefix+"*").Val()...)
 		},
-		"a gateway of 0.11.0 serves the cluster": func(l *leaseTest) {
-			f, servedNow := l.gateways[0].fleet(), redis.Z{Member: l.cluster.ID.String(), Score: float64(l.now.UnixMicro())}
-			f.pipe.Client().ZAdd(l.t.Context(), f.cellKey("cell", "served"), servedNow)
+		"a gateway restored an old block": func(l *leaseTest) {
+			f := l.gateways[1].fleet()
+			f.pipe.Client().HSet(l.t.Context(), f.keysOf(l.cluster.ID).Storage, "blocked", 1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -111,6 +112,35 @@ func TestAnUnchangedMeasurementIsSentWhenRedisMayNeedIt(t *testing.T) {
 				t.Error("the measurement was not sent")
 			}
 		})
+	}
+}
+
+// The second gateway last saw the storage while the cluster was blocked, and has only served reads since.
+func TestAnOutageOfAReadingGatewayRestoresNoOldBlock(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, limits(requestRate(60, 120), retained(1000)))
+	writer, reader := l.gateways[0], l.gateways[1]
+	l.measureRound(1000)
+	_ = refused(t, reader, l.cluster, bytesOf(1), l.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+	l.measureRound(0)
+
+	timeOut(reader)
+	l.mustSend(reader, &Request{Cost: wire.CostRequest})
+	reconnect(l.now, reader)
+	l.mustSend(reader, &Request{Cost: wire.CostRequest})
+	heard(reader)
+	l.mustSend(writer, bytesOf(1))
+}
+
+// Retention can empty a cluster after its last request, which ends a block only while the cluster is measured.
+func TestAClusterIsMeasuredForAMinuteAfterItWasLastServed(t *testing.T) {
+	t.Parallel()
+	l := newQuietCluster(t)
+	for _, want := range []int{1, 0} {
+		l.pass(servedFor - time.Second)
+		if clusters, _ := l.gateways[0].ClustersToMeasure(t.Context(), "cell", nil, measureEvery); len(clusters) != want {
+			t.Errorf("%d clusters are measured, want %d", len(clusters), want)
+		}
 	}
 }
 
