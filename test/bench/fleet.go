@@ -102,6 +102,7 @@ func (w *world) addIdleCases(g *group, add addFleetCase) {
 	}{
 		{"idle-pushes", "1,000 clusters with one push a minute and no worker", clusterDemand{pushes: oncePerMinute}},
 		{"idle-polls", "1,000 clusters with a worker whose polls of 30 seconds find nothing", clusterDemand{worker: true}},
+		{"idle-workers", "1,000 clusters with one push a minute and a worker", clusterDemand{pushes: oncePerMinute, worker: true}},
 	} {
 		clusters := onMixedPlans(idleClusters, x.each)
 		add(x.name, x.what, fleetCase{clusters: clusters, warmUp: quietWarmUp, minTime: time.Minute, figures: idleFigures})
