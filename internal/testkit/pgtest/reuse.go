@@ -43,7 +43,7 @@ func Reused(t testing.TB) *pgxpool.Pool {
 }
 
 // idleDatabases stay on the server when the process ends, as the templates do.
-var idleDatabases = make(chan *reusable, 4)
+var idleDatabases = make(chan *reusable, 8)
 
 // CloseIdle closes the pools that wait to be reused. Call it after the last test, before a check for leaked goroutines.
 func CloseIdle() {
