@@ -442,7 +442,7 @@ func TestRefusalOnAnEstimateTriggersAMeasurement(t *testing.T) {
 		// Retention has emptied the cluster while it was idle, and so not measured.
 		o.pass(blockedPause)
 		broker.bytes = 0
-		refused(t, last, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
+		_ = refused(t, last, o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		if !last.Remeasure(t.Context(), o.cluster) || !o.offer(last, 1, 10) {
 			t.Error("an old block refuses a push to an empty cluster")
 		}
