@@ -47,7 +47,8 @@ func checksFor(d *decision) (checks redisChecks) {
 		acc.month.Roll(d.now, acc.limits.Zone)
 		checks.shared[limitMonth], checks.amounts[limitMonth] = true, int64(d.req.Messages)
 	}
-	if d.applies(limitQueues) || d.applies(limitPartitions) {
+	countsNames := d.applies(limitQueues) || d.applies(limitPartitions)
+	if countsNames && len(d.countChange().Reservations) > 0 {
 		checks.pairs = limit.Unknown(&acc.names, d.req.Pairs, acc.active[limitPartitions])
 	}
 	return checks

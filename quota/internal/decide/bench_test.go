@@ -73,3 +73,35 @@ func BenchmarkRenewal(b *testing.B) {
 	}
 	b.ReportMetric((scriptMicros(b, client)-before)/float64(b.N), "µs/call")
 }
+
+// BenchmarkBusyRenewal is the renewal of a cluster on the plan pro that pushes 1 KB ten times a second through each of two gateways.
+func BenchmarkBusyRenewal(b *testing.B) {
+	client, keys := newClient(b), newKeys("7", "requests", "messages", "bytes")
+	script := redis.NewScript(Source())
+	client.HSet(b.Context(), keys[5], "at", 1)
+	timeline := func(amount int64) (pairs []int64) {
+		for age := int64(9_000_000); age > 0; age -= 100_000 {
+			pairs = append(pairs, age, amount)
+		}
+		return pairs
+	}
+	var now int64
+	rate := func(perSecond, burst, amount int64) Rate {
+		lease := Lease{Sequence: now, Left: 110 * amount, Keep: 110 * amount, Wanted: 200 * amount, Spends: timeline(amount)}
+		return Rate{PerSecond: perSecond, Burst: burst, Lease: lease}
+	}
+	before := scriptMicros(b, client)
+	for b.Loop() {
+		now += 4_500_000
+		call := Call{
+			Connected: 2, Gateways: 2, LeaseTTL: 15e6,
+			Rates:   []Rate{rate(600e6, 1200e6, 1e6), rate(200e6, 800e6, 1e6), rate(4e12, 16e12, 1e9)},
+			Storage: Quota{Limit: 1e12, Epoch: now, LeaseDivisor: 128, Lease: Lease{Sequence: now, Wanted: 1e5}, Stored: timeline(1000)},
+		}
+		if err := script.Run(b.Context(), client, keys, now, 7+now/4_500_000%2, 1, call.Encode()).Err(); err != nil {
+			b.Fatal(err)
+		}
+		client.HDel(b.Context(), keys[5], fmt.Sprint("d:", (now-100_000)/10_000)) // as a measurement would
+	}
+	b.ReportMetric((scriptMicros(b, client)-before)/float64(b.N), "µs/call")
+}

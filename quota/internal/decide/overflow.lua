@@ -44,8 +44,8 @@ local function take_overflow(b, spends)
   local overflow, paid = b.overflow, 0
   local i = #overflow
   for n = 1, #spends, 2 do
-    local rest, later_ticks = spends[n + 1], b.tick - floor((now - spends[n]) / SPEND_TICK)
-    if later_ticks < i then i = later_ticks end
+    local spent_at, rest = now - spends[n], spends[n + 1]
+    while i > 0 and (b.tick - i + 1) * SPEND_TICK <= spent_at do i = i - 1 end -- that tick had already begun
     while i > 0 and overflow[i] < rest do
       rest, overflow[i] = rest - overflow[i], 0
       i = i - 1

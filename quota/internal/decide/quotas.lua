@@ -74,12 +74,15 @@ end
 
 local function update_storage(q, quota)
   update_reservation(q, quota)
-  local bytes, tick = 0, nil -- all are dated by the last
-  for n = 1, #quota.stored, 2 do
-    tick = floor((now - quota.stored[n]) / TICK)
-    if not q.known_at or tick >= floor(q.known_at / TICK) then bytes = bytes + quota.stored[n + 1] end -- otherwise they are measured
+  local stored, bytes = quota.stored, 0
+  local oldest = now - floor((q.known_at or 0) / TICK) * TICK -- the last measurement includes older bytes
+  for n = 1, #stored, 2 do
+    if stored[n] <= oldest then bytes = bytes + stored[n + 1] end
   end
-  if bytes > 0 then q.usage, q.stored_by_tick[tick], q.dirty = q.usage + bytes, (q.stored_by_tick[tick] or 0) + bytes, true end
+  if bytes > 0 then
+    local tick = floor((now - stored[#stored - 1]) / TICK) -- all are dated by the last
+    q.usage, q.stored_by_tick[tick], q.dirty = q.usage + bytes, (q.stored_by_tick[tick] or 0) + bytes, true
+  end
   if quota.min_usage > q.usage then q.usage, q.dirty = quota.min_usage, true end
   if q.block_limit ~= quota.limit then -- the plan has changed
     q.blocked, q.block_limit = q.known_at and q.measured >= quota.limit, quota.limit

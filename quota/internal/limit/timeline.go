@@ -1,6 +1,9 @@
 package limit
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // TimelineTick is the resolution of a Timeline.
 const TimelineTick = 50 * time.Millisecond
@@ -19,6 +22,7 @@ func (l *Timeline) Add(amount, t int64) {
 
 // Take empties the timeline. It returns two numbers for each tick: its age at time t in microseconds, and its amount.
 func (l *Timeline) Take(t int64) (pairs []int64) {
+	pairs = slices.Grow(pairs, 2*len(*l))
 	for _, tick := range *l {
 		pairs = append(pairs, time.Duration(t-tick.at).Microseconds(), tick.amount)
 	}
