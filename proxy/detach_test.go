@@ -104,9 +104,8 @@ func TestAPollThatCannotDetachWaitsInItsHandler(t *testing.T) {
 		c := w.dial()
 		c.send(request)
 		await(t, parked)
-		if n := w.gateway.parked.Detached(); n != 0 {
-			t.Errorf("%s: %d polls sleep", name, n)
-		}
+		// TryDetach counts a poll for a moment before it gives up. A detached one would stay counted until the release.
+		testkit.Eventually(t, testkit.Patience, name+" to stay attached", func() bool { return w.gateway.parked.Detached() == 0 })
 		release <- struct{}{}
 		if r := c.read(); r.StatusCode != 200 || !c.ended() {
 			t.Errorf("%s: got %d %q", name, r.StatusCode, r.body)
