@@ -75,9 +75,9 @@ end
 local function update_storage(q, quota)
   update_reservation(q, quota)
   local stored, bytes = quota.stored, 0
-  local oldest = now - floor((q.known_at or 0) / TICK) * TICK -- the last measurement includes older bytes
+  local max_age = now - floor((q.known_at or 0) / TICK) * TICK -- the last measurement includes older bytes
   for n = 1, #stored, 2 do
-    if stored[n] <= oldest then bytes = bytes + stored[n + 1] end
+    if stored[n] <= max_age then bytes = bytes + stored[n + 1] end
   end
   if bytes > 0 then
     local tick = floor((now - stored[#stored - 1]) / TICK) -- all are dated by the last
