@@ -5,8 +5,11 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // BenchmarkRedisTime measures the time that Redis spends on a decision. The call is a push under a plan with two rates, a
@@ -45,63 +48,59 @@ func scriptMicros(b *testing.B, client *redis.Client) (micros float64) {
 	return micros
 }
 
-// BenchmarkRenewal is the background call of a cluster on the free plan that runs two jobs a second on each of two gateways.
-func BenchmarkRenewal(b *testing.B) {
-	client, keys := newClient(b), newKeys("7", "requests", "messages")
-	script := redis.NewScript(Source())
-	client.HSet(b.Context(), keys[5], "at", 1)
-	var spends []int64
-	for age := int64(5_000_000); age > 0; age -= 250_000 {
-		spends = append(spends, age, 1e6)
+// timeline returns an amount that was spent at every step for nine seconds, as limit.Timeline.Take does.
+func timeline(step time.Duration, amount int64) []int64 {
+	var spends limit.Timeline
+	for t := range 9 * time.Second / step {
+		spends.Add(amount, int64(t*step))
 	}
-	var now int64
-	before := scriptMicros(b, client)
-	for b.Loop() {
-		now += 2_500_000
-		gateway := 7 + now/2_500_000%2
-		keys[2] = fmt.Sprint(keys[1], ":", gateway)
-		tokens := Lease{Sequence: now, Left: 5e6, Keep: 5e6, Wanted: 25e6, Spends: spends}
-		call := Call{
-			Connected: 2, Gateways: 2, LeaseTTL: 15e6,
-			Rates:   []Rate{{PerSecond: 60e6, Burst: 120e6, Lease: tokens}, {PerSecond: 20e6, Burst: 100e6, Lease: tokens}},
-			Slots:   Quota{Limit: 50, Epoch: now, Reserved: 10, LeaseDivisor: 4, Lease: Lease{Sequence: now, Left: 9, Keep: 9, Wanted: 9}},
-			Storage: Quota{Limit: 1e12, Epoch: now, LeaseDivisor: 128, Lease: Lease{Sequence: now, Wanted: 1e5}},
-		}
-		if err := script.Run(b.Context(), client, keys, now, gateway, 1, call.Encode()).Err(); err != nil {
-			b.Fatal(err)
-		}
-	}
-	b.ReportMetric((scriptMicros(b, client)-before)/float64(b.N), "µs/call")
+	return spends.Take(int64(9 * time.Second))
 }
 
-// BenchmarkBusyRenewal is the renewal of a cluster on the plan pro that pushes 1 KB ten times a second through each of two gateways.
-func BenchmarkBusyRenewal(b *testing.B) {
-	client, keys := newClient(b), newKeys("7", "requests", "messages", "bytes")
+// benchmarkRenewals has two gateways send a call in turn, each every nine seconds.
+func benchmarkRenewals(b *testing.B, callAt func(now int64) Call) {
+	client, keys := newClient(b), newKeys("7", []string{"requests", "messages", "bytes"}[:len(callAt(1).Rates)]...)
 	script := redis.NewScript(Source())
 	client.HSet(b.Context(), keys[5], "at", 1)
-	timeline := func(amount int64) (pairs []int64) {
-		for age := int64(9_000_000); age > 0; age -= 100_000 {
-			pairs = append(pairs, age, amount)
-		}
-		return pairs
-	}
 	var now int64
-	rate := func(perSecond, burst, amount int64) Rate {
-		lease := Lease{Sequence: now, Left: 110 * amount, Keep: 110 * amount, Wanted: 200 * amount, Spends: timeline(amount)}
-		return Rate{PerSecond: perSecond, Burst: burst, Lease: lease}
-	}
 	before := scriptMicros(b, client)
 	for b.Loop() {
 		now += 4_500_000
-		call := Call{
-			Connected: 2, Gateways: 2, LeaseTTL: 15e6,
-			Rates:   []Rate{rate(600e6, 1200e6, 1e6), rate(200e6, 800e6, 1e6), rate(4e12, 16e12, 1e9)},
-			Storage: Quota{Limit: 1e12, Epoch: now, LeaseDivisor: 128, Lease: Lease{Sequence: now, Wanted: 1e5}, Stored: timeline(1000)},
-		}
-		if err := script.Run(b.Context(), client, keys, now, 7+now/4_500_000%2, 1, call.Encode()).Err(); err != nil {
+		gateway := 7 + now/4_500_000%2
+		keys[2] = fmt.Sprint(keys[1], ":", gateway)
+		call := callAt(now)
+		call.Connected, call.Gateways, call.LeaseTTL = 2, 2, MaxLeaseTTL.Microseconds()
+		if err := script.Run(b.Context(), client, keys, now, gateway, 1, call.Encode()).Err(); err != nil {
 			b.Fatal(err)
 		}
 		client.HDel(b.Context(), keys[5], fmt.Sprint("d:", (now-100_000)/10_000)) // as a measurement would
 	}
 	b.ReportMetric((scriptMicros(b, client)-before)/float64(b.N), "µs/call")
+}
+
+// BenchmarkRenewal is the background call of a cluster on the free plan that runs a job a second on each of two gateways.
+func BenchmarkRenewal(b *testing.B) {
+	benchmarkRenewals(b, func(now int64) Call {
+		tokens := Lease{Sequence: now, Left: 7e6, Keep: 7e6, Wanted: 25e6, Spends: timeline(500*time.Millisecond, 1e6)}
+		return Call{
+			Rates:   []Rate{{PerSecond: 60e6, Burst: 120e6, Lease: tokens}, {PerSecond: 20e6, Burst: 100e6, Lease: tokens}},
+			Slots:   Quota{Limit: 50, Epoch: now, Reserved: 10, LeaseDivisor: 4, Lease: Lease{Sequence: now, Left: 9, Keep: 9, Wanted: 9}},
+			Storage: Quota{Limit: 1e12, Epoch: now, LeaseDivisor: 128, Lease: Lease{Sequence: now, Wanted: 1e5}},
+		}
+	})
+}
+
+// BenchmarkBusyRenewal is the renewal of a cluster on the plan pro that pushes 1 KB ten times a second through each of two gateways.
+func BenchmarkBusyRenewal(b *testing.B) {
+	const step = 100 * time.Millisecond
+	benchmarkRenewals(b, func(now int64) Call {
+		rate := func(perSecond, burst, amount int64) Rate {
+			lease := Lease{Sequence: now, Left: 110 * amount, Keep: 110 * amount, Wanted: 200 * amount, Spends: timeline(step, amount)}
+			return Rate{PerSecond: perSecond, Burst: burst, Lease: lease}
+		}
+		return Call{
+			Rates:   []Rate{rate(600e6, 1200e6, 1e6), rate(200e6, 800e6, 1e6), rate(4e12, 16e12, 1e9)},
+			Storage: Quota{Limit: 1e12, Epoch: now, LeaseDivisor: 128, Lease: Lease{Sequence: now, Wanted: 1e5}, Stored: timeline(step, 1000)},
+		}
+	})
 }

@@ -17,3 +17,14 @@ local function apply_mode(mode, over)
   if over and mode == ENFORCE then refused = true end
   return over and mode ~= SKIP
 end
+
+-- sum_older searches the result of limit.Timeline.Take. It returns the sum of the amounts older than an age, and the next one's age.
+local function sum_older(timeline, age)
+  local low, high, sum, next_age = 0, #timeline / 16, 0, -math.huge
+  while low < high do
+    local middle = floor((low + high) / 2)
+    local tick_age, tick_sum = struct.unpack('<dd', timeline, 16 * middle + 1)
+    if tick_age > age then low, sum = middle + 1, tick_sum else high, next_age = middle, tick_age end
+  end
+  return sum, next_age
+end

@@ -39,19 +39,14 @@ local function overflow_to_lease(b)
   return {gateway = OVERFLOW_GATEWAY, tokens = 0, expires = b.tick * SPEND_TICK + MAX_LEASE_TTL, sequence = b.overflow}
 end
 
--- take_overflow pays for Lease.Spends, each from the oldest overflow that it may use. It returns the tokens paid.
+-- take_overflow pays for Lease.Spends, oldest overflow first. It returns the tokens paid.
 local function take_overflow(b, spends)
-  local overflow, paid = b.overflow, 0
-  local i = #overflow
-  for n = 1, #spends, 2 do
-    local spent_at, rest = now - spends[n], spends[n + 1]
-    while i > 0 and (b.tick - i + 1) * SPEND_TICK <= spent_at do i = i - 1 end -- that tick had already begun
-    while i > 0 and overflow[i] < rest do
-      rest, overflow[i] = rest - overflow[i], 0
-      i = i - 1
-    end
-    if i > 0 then overflow[i], rest = overflow[i] - rest, 0 end
-    paid = paid + spends[n + 1] - rest
+  local overflow, paid, spent, next_age = b.overflow, 0, 0, math.huge
+  for i = #overflow, 1, -1 do
+    local age = now - (b.tick - i + 1) * SPEND_TICK -- of the start of this tick
+    if next_age > age and spent - paid < overflow[i] then spent, next_age = sum_older(spends, age) end
+    local part = min(overflow[i], spent - paid)
+    overflow[i], paid = overflow[i] - part, paid + part
   end
   return paid
 end

@@ -74,13 +74,10 @@ end
 
 local function update_storage(q, quota)
   update_reservation(q, quota)
-  local stored, bytes = quota.stored, 0
   local max_age = now - floor((q.known_at or 0) / TICK) * TICK -- the last measurement includes older bytes
-  for n = 1, #stored, 2 do
-    if stored[n] <= max_age then bytes = bytes + stored[n + 1] end
-  end
+  local bytes = sum_older(quota.stored, -math.huge) - sum_older(quota.stored, max_age)
   if bytes > 0 then
-    local tick = floor((now - stored[#stored - 1]) / TICK) -- all are dated by the last
+    local tick = floor((now - struct.unpack('<d', quota.stored, #quota.stored - 15)) / TICK) -- all are dated by the last
     q.usage, q.stored_by_tick[tick], q.dirty = q.usage + bytes, (q.stored_by_tick[tick] or 0) + bytes, true
   end
   if quota.min_usage > q.usage then q.usage, q.dirty = quota.min_usage, true end

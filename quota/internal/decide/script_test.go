@@ -43,7 +43,7 @@ func TestScriptAndStructsNameTheSameFields(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		code += regexp.MustCompile(`--.*|'.*?'|\b(redis|math|string|table|cmsgpack)\.\w+`).ReplaceAllString(string(text), "")
+		code += regexp.MustCompile(`--.*|'.*?'|\b(redis|math|string|table|struct|cmsgpack)\.\w+`).ReplaceAllString(string(text), "")
 	}
 	declared := map[string]bool{}
 	for _, v := range []any{Keys{}, Call{}, Reply{}, storedBucket{}, storedLease{}, storedShare{}, storedReservation{}} {

@@ -1,9 +1,6 @@
 package limit
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // TimelineTick is the resolution of a Timeline.
 const TimelineTick = 50 * time.Millisecond
@@ -20,12 +17,14 @@ func (l *Timeline) Add(amount, t int64) {
 	last.amount, last.at = last.amount+amount, max(last.at, t)
 }
 
-// Take empties the timeline. It returns two numbers for each tick: its age at time t in microseconds, and its amount.
-func (l *Timeline) Take(t int64) (pairs []int64) {
-	pairs = slices.Grow(pairs, 2*len(*l))
+// Take empties the timeline. It returns two numbers for each tick: its age at time t in microseconds, and the sum of the amounts so far.
+func (l *Timeline) Take(t int64) []int64 {
+	pairs := make([]int64, 0, 2*len(*l))
+	var sum int64
 	for _, tick := range *l {
-		pairs = append(pairs, time.Duration(t-tick.at).Microseconds(), tick.amount)
+		sum += tick.amount
+		pairs = append(pairs, time.Duration(t-tick.at).Microseconds(), sum)
 	}
-	*l = nil
+	*l = make(Timeline, 0, len(*l)) // the next one is probably as long
 	return pairs
 }
