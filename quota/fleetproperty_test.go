@@ -347,6 +347,6 @@ const faultBudget = 250 * time.Millisecond
 func setBudget(d time.Duration, limiters ...*Limiter) {
 	for _, g := range limiters {
 		heard(g)
-		g.fleet().pipe.Budget = d
+		g.fleet().pipe.Budget, g.fleet().pipe.Background = d, d
 	}
 }

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"context"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -250,4 +251,36 @@ func TestRedisDecidesAgainWhenAllGatewaysShareIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitStatus(t, func(FleetStatus) bool { return !divided() }, g)
+}
+
+// A saturated gateway reads replies late. That is no outage until a request has to wait.
+func TestOnlyARequestMakesASlightlyLateReplyAnOutage(t *testing.T) {
+	t.Parallel()
+	byDefault := NewLimiter(slog.New(slog.DiscardHandler), WithFleet(FleetOptions{Redis: redistest.Options(t)})).fleet()
+	if p := &byDefault.pipe; p.Budget != 25*time.Millisecond || p.Background != 100*time.Millisecond {
+		t.Errorf("the default timeouts are %v for a request and %v in the background", p.Budget, p.Background)
+	}
+	if err := byDefault.pipe.Close(); err != nil {
+		t.Error(err)
+	}
+
+	g, c := newFleetWorld(t, redistest.Options(t), true).limiter(nil), clusterWith(limits(requestRate(100, 100), retained(1000)))
+	f := g.fleet()
+	a := admit(t, g, c, pop(), start)
+	f.pipe.Budget = time.Nanosecond // every reply is late
+
+	for name, call := range map[string]func(){
+		"heartbeat":   func() { f.beat(start) },
+		"refund":      func() { g.Refund(a, start) },
+		"measurement": func() { g.Measured(c, Usage{RetainedBytes: 1, ComputedAt: start}) },
+	} {
+		call()
+		heard(g)
+		if !f.connected() {
+			t.Fatalf("a %s started an outage: %v", name, f.pipe.Failure())
+		}
+	}
+	if _, report, _ := g.Admit(c, pop(), start); !report.Degraded {
+		t.Error("a request waited for longer than redis.budget")
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -37,7 +38,7 @@ type Call struct {
 
 	// Then, if set, is called when the call has ended.
 	Then func(*Call)
-	Done chan struct{} // closed when answered; nil when nobody waits
+	Done chan struct{} // closed when answered; nil unless a request may wait for it
 
 	Numbers []int64  // of scripts that answer with numbers
 	Packed  Packed   // of Decide
@@ -63,10 +64,10 @@ func (x *Call) finish() {
 type Pipeline struct {
 	connection
 	failed      atomic.Pointer[error] // the last failure
-	Budget      time.Duration         // for one round trip
+	Budget      time.Duration         // for a round trip that a request waits for
+	Background  time.Duration         // for any other round trip
 	OnOutage    func(error)           // called once per outage
 	Unavailable atomic.Bool
-	Loaded      atomic.Bool // the scripts were loaded; Redis may have lost them since
 	lanes       [LaneCount]lane
 	drains      sync.WaitGroup
 
@@ -160,8 +161,8 @@ func (p *Pipeline) roundTrip(l *lane) {
 		clusters[HashTag(l.queue[n].Keys[0])] = true
 		room -= max(1, l.queue[n].Cost)
 	}
-	calls := append([]*Call(nil), l.queue[:n]...)
-	l.queue = append(l.queue[:0], l.queue[n:]...)
+	calls := slices.Clone(l.queue[:n])
+	l.queue = slices.Delete(l.queue, 0, n)
 	l.mu.Unlock()
 
 	began := time.Now()
@@ -181,17 +182,13 @@ func (p *Pipeline) exchange(calls []*Call) error {
 		setError(calls, ErrUnavailable)
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), p.Budget)
-	defer cancel()
-	if !p.Loaded.Load() {
-		if err := p.EachPrimary(ctx, loadScripts); err != nil {
-			setError(calls, err)
-			return err
-		}
-		p.Loaded.Store(true)
+	timeout := p.Background
+	if slices.ContainsFunc(calls, func(x *Call) bool { return x.Done != nil }) {
+		timeout = p.Budget
 	}
-	unknown := p.round(ctx, calls, false)
-	if len(unknown) > 0 {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	if unknown := p.round(ctx, calls, false); len(unknown) > 0 {
 		p.round(ctx, unknown, true)
 	}
 	for _, x := range calls {
@@ -239,7 +236,6 @@ func setError(calls []*Call, err error) {
 // Fail marks Redis as unavailable.
 func (p *Pipeline) Fail(err error) {
 	p.failed.Store(&err)
-	p.Loaded.Store(false)
 	if !p.Unavailable.Swap(true) {
 		p.OnOutage(err)
 	}

@@ -13,7 +13,7 @@ import (
 // After an outage, every cluster renews its leases at once. A full pipeline of those calls would start the next outage.
 func TestARoundTripHasFewCostlyCalls(t *testing.T) {
 	var sizes []int
-	p := Pipeline{Budget: time.Minute, Observe: func(calls int, _ time.Duration, _ error) { sizes = append(sizes, calls) }}
+	p := Pipeline{Background: time.Minute, Observe: func(calls int, _ time.Duration, _ error) { sizes = append(sizes, calls) }}
 	p.Configure(redistest.Options(t), nil, nil)
 	key := "test:" + uuid.NewString()
 	for i := range 16 + 130 {
@@ -28,7 +28,7 @@ func TestARoundTripHasFewCostlyCalls(t *testing.T) {
 // After a pause of the gateway or of Redis, decisions of many clusters wait at once. Together they could exceed the budget.
 func TestARoundTripServesFewClusters(t *testing.T) {
 	var sizes []int
-	p := Pipeline{Budget: time.Minute, Observe: func(calls int, _ time.Duration, _ error) { sizes = append(sizes, calls) }}
+	p := Pipeline{Background: time.Minute, Observe: func(calls int, _ time.Duration, _ error) { sizes = append(sizes, calls) }}
 	p.Configure(redistest.Options(t), nil, nil)
 	for range 70 {
 		p.Send(0, &Call{Script: Month, Keys: []string{"test:{" + uuid.NewString() + "}"}})
