@@ -25,8 +25,8 @@ compat) helpers=system,long ;;
 *) helpers="" ;;
 esac
 tags=$group,$helpers
-# Smoke tests come from the other groups, and need their helpers.
-[ "$group" != smoke ] || compile_tags=smoke,system,long,compat
+# Smoke tests need the helpers of other groups. With the linters' tags, they also reuse the packages that those have compiled.
+[ "$group" != smoke ] || compile_tags=$(sed -n 's/^ALL_TAGS := //p' "$root/Makefile")
 
 test_files() {
 	# shellcheck disable=SC2016,SC2086 # a Go template, and a list of words

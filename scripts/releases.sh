@@ -16,7 +16,7 @@ build_release() (
 )
 
 # The key covers everything but the commit that decides how the programs of build_release behave. Inlining does not.
-key=$({ go env GOVERSION GOOS GOARCH GOFLAGS GOEXPERIMENT CGO_ENABLED | sed "s/ '[^ ]*=-l -dwarf=false'//g" && declare -f build_release; } | git hash-object --stdin)
+key=$({ go env GOVERSION GOOS GOARCH GOFLAGS GOEXPERIMENT CGO_ENABLED | sed "s/ '[^ ]*=-l -dwarf=false'//g; s/ '-toolexec=[^']*'//" && declare -f build_release; } | git hash-object --stdin)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/queengate/releases/${key:0:12}
 mkdir -p "$cache"
 work=$(mktemp -d "$cache/tmp.XXXXXX")
