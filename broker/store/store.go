@@ -1,5 +1,4 @@
-// Package store runs every SQL statement on messages, cursors and leases. It is part of the broker; applications need it
-// only to build or wrap the store of a broker that they run themselves.
+// Package store runs every SQL statement on messages, cursors and leases. It is part of the broker, and not of the public API.
 //
 // A Store is a thin, typed wrapper around the routines in schema queen. They manage queues and partitions, push many
 // segments in one commit, claim and acknowledge messages, and feed each broker the others' writes. The "sidecar" is the

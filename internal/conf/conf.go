@@ -106,6 +106,9 @@ type Option func(*setting)
 // Flag makes the setting a flag of the commands that read it.
 func Flag(name string) Option { return func(t *setting) { t.flag = name } }
 
+// Accepts replaces the description of the setting's values, if a check refuses some that its type allows.
+func Accepts(values string) Option { return func(t *setting) { t.bound = values } }
+
 // FileName stores the name of the file that a setting was read from, or "", for a reader that follows its changes.
 func FileName(name *string) Option { return func(t *setting) { t.fileName = name } }
 

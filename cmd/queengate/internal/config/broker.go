@@ -78,7 +78,8 @@ type Broker struct {
 
 func (c *Broker) declare(s *conf.Set) {
 	s.Section("broker", "Broker.", "up", "broker")
-	s.Addr(&c.Addr, "addr", "Listen address of the broker.", conf.Flag("broker"), address("PORT", "QUEEN_BIND_ADDR", "6632"))
+	s.Addr(&c.Addr, "addr", "Listen address of the broker.", conf.Accepts("host:port"), conf.Flag("broker"),
+		address("PORT", "QUEEN_BIND_ADDR", "6632"))
 	s.String(&c.Socket, "socket", "Additional Unix socket, which gateways on the same machine reach as unix:PATH. `up` uses broker.sock in the data folder.")
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body that the broker accepts.", 1<<10, 1<<30, conf.Env("QUEEN_MAX_BODY_BYTES"))
 	conf.Int(s, &c.MaxParked, "max_parked", "Maximum number of waiting long polls; beyond it, polls of the tenant with the most get 503 broker_overloaded.", 1, 10_000_000)
