@@ -75,8 +75,8 @@ func promisedNothing(buckets ...*limit.Bucket) {
 }
 
 func diffBooks(before, after books) string {
-	return cmp.Diff(before, after, cmp.AllowUnexported(books{}, limit.Bucket{}, limit.Backlog{}, limit.QueueNames{}, limit.Storage{}, limit.Deposit{},
-		limit.Month{}, limit.MonthCount{}))
+	return cmp.Diff(before, after, cmp.AllowUnexported(books{}, limit.Bucket{}, limit.Backlog{}, limit.QueueNames{}, limit.Storage{},
+		limit.Timeline{}, limit.Deposit{}, limit.Month{}, limit.MonthCount{}))
 }
 
 // reference is what the names of a cluster are, in plain maps: what a broker would have.

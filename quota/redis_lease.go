@@ -30,7 +30,7 @@ type leaseTerms struct {
 }
 
 var (
-	longLeases = &leaseTerms{period: 9 * time.Second, life: 12 * time.Second, ttl: decide.MaxLeaseTTL, size: 4, slots: 64}
+	longLeases = &leaseTerms{period: 12 * time.Second, life: 14 * time.Second, ttl: decide.MaxLeaseTTL, size: 3, slots: 64}
 
 	// shortLeases apply while recalls do not work. They are too small to be missed for long.
 	shortLeases = &leaseTerms{period: 200 * time.Millisecond, life: time.Second, ttl: 2 * time.Second, size: 0.25}
@@ -185,14 +185,19 @@ func (f *fleet) leasesCover(l *ledger, checks *redisChecks) bool {
 // spendLeases charges an admission to the leases that cover it.
 func (f *fleet) spendLeases(l *ledger, checks *redisChecks, a *Admission, t int64) {
 	a.inRedis, a.leased = true, true
+	due := a.slots > 0 // a parked poll needs renewals of its own; those of the leases are scheduled already
 	for _, i := range sharedLimits {
 		if !checks.shared[i] || i == limitDelivery { // deliveries are paid when their number is known
 			continue
 		}
 		lease, _ := f.leaseOf(l, i, a.key)
 		lease.spend(i, checks.amounts[i], t)
+		due = due || lease.renewAt == immediately
 	}
 	l.sync.noteKey(a.key)
+	if due {
+		f.sync(l, t)
+	}
 }
 
 // spendAfterwards charges deliveries to the lease of a cluster's limit, and reports whether it covered them.

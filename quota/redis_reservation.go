@@ -59,7 +59,7 @@ func (f *fleet) renewSlots(l *ledger, t int64) (dueAt int64) {
 		return s.renewSlotsAt
 	}
 	s.renewSlotsAt = nextSlotRenewal(t)
-	f.pipe.Send(s.keys.lane, &redispipe.Call{
+	f.pipe.Flush(s.keys.lane, &redispipe.Call{
 		Script: redispipe.Slots, Keys: []string{s.keys.SlotHolders, s.keys.OwnSlots, s.keys.Slots},
 		Args: []any{f.scriptTime(f.limiter.epoch.Add(time.Duration(t))), f.name, decide.MaxLeaseTTL.Microseconds()},
 		Then: func(x *redispipe.Call) {
@@ -71,7 +71,6 @@ func (f *fleet) renewSlots(l *ledger, t int64) (dueAt int64) {
 			}
 		},
 	})
-	f.pipe.Flush(s.keys.lane)
 	return s.renewSlotsAt
 }
 

@@ -48,16 +48,16 @@ func scriptMicros(b *testing.B, client *redis.Client) (micros float64) {
 	return micros
 }
 
-// timeline returns an amount that was spent at every step for nine seconds, as limit.Timeline.Take does.
+// timeline returns an amount that was spent at every step for twelve seconds, as limit.Timeline.Take does.
 func timeline(step time.Duration, amount int64) []int64 {
 	var spends limit.Timeline
-	for t := range 9 * time.Second / step {
+	for t := range 12 * time.Second / step {
 		spends.Add(amount, int64(t*step))
 	}
-	return spends.Take(int64(9 * time.Second))
+	return spends.Take(int64(12 * time.Second))
 }
 
-// benchmarkRenewals has two gateways send a call in turn, each every nine seconds.
+// benchmarkRenewals has two gateways send a call in turn, each every twelve seconds.
 func benchmarkRenewals(b *testing.B, callAt func(now int64) Call) {
 	client, keys := newClient(b), newKeys("7", []string{"requests", "messages", "bytes"}[:len(callAt(1).Rates)]...)
 	script := redis.NewScript(Source())
@@ -65,8 +65,8 @@ func benchmarkRenewals(b *testing.B, callAt func(now int64) Call) {
 	var now int64
 	before := scriptMicros(b, client)
 	for b.Loop() {
-		now += 4_500_000
-		gateway := 7 + now/4_500_000%2
+		now += 6_000_000
+		gateway := 7 + now/6_000_000%2
 		keys[2] = fmt.Sprint(keys[1], ":", gateway)
 		call := callAt(now)
 		call.Connected, call.Gateways, call.LeaseTTL = 2, 2, MaxLeaseTTL.Microseconds()
@@ -81,7 +81,7 @@ func benchmarkRenewals(b *testing.B, callAt func(now int64) Call) {
 // BenchmarkRenewal is the background call of a cluster on the free plan that runs a job a second on each of two gateways.
 func BenchmarkRenewal(b *testing.B) {
 	benchmarkRenewals(b, func(now int64) Call {
-		tokens := Lease{Sequence: now, Left: 7e6, Keep: 7e6, Wanted: 25e6, Spends: timeline(500*time.Millisecond, 1e6)}
+		tokens := Lease{Sequence: now, Left: 1e6, Keep: 1e6, Wanted: 25e6, Spends: timeline(500*time.Millisecond, 1e6)}
 		return Call{
 			Rates:   []Rate{{PerSecond: 60e6, Burst: 120e6, Lease: tokens}, {PerSecond: 20e6, Burst: 100e6, Lease: tokens}},
 			Slots:   Quota{Limit: 50, Epoch: now, Reserved: 10, LeaseDivisor: 4, Lease: Lease{Sequence: now, Left: 9, Keep: 9, Wanted: 9}},
@@ -95,7 +95,7 @@ func BenchmarkBusyRenewal(b *testing.B) {
 	const step = 100 * time.Millisecond
 	benchmarkRenewals(b, func(now int64) Call {
 		rate := func(perSecond, burst, amount int64) Rate {
-			lease := Lease{Sequence: now, Left: 110 * amount, Keep: 110 * amount, Wanted: 200 * amount, Spends: timeline(step, amount)}
+			lease := Lease{Sequence: now, Left: 80 * amount, Keep: 80 * amount, Wanted: 200 * amount, Spends: timeline(step, amount)}
 			return Rate{PerSecond: perSecond, Burst: burst, Lease: lease}
 		}
 		return Call{

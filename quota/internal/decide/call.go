@@ -3,7 +3,7 @@ package decide
 import "time"
 
 // Each release runs its own script, so the structs of this file may change freely. A field is an int64, a bool, a struct or a
-// slice of structs; in a call also a slice of int64, which is a string in Lua. A struct with the zero value is false in Lua.
+// slice of structs; in a call also a timeline as a slice of int64. A struct with the zero value is not sent, and is false in Lua.
 
 // MaxAmount bounds the amounts of a call, so that the script's sums are exact. It is a billion tokens, the most that a plan has.
 const MaxAmount = 1e15

@@ -18,13 +18,12 @@ local function apply_mode(mode, over)
   return over and mode ~= SKIP
 end
 
--- sum_older searches the result of limit.Timeline.Take. It returns the sum of the amounts older than an age, and the next one's age.
-local function sum_older(timeline, age)
-  local low, high, sum, next_age = 0, #timeline / 16, 0, -math.huge
-  while low < high do
-    local middle = floor((low + high) / 2)
-    local tick_age, tick_sum = struct.unpack('<dd', timeline, 16 * middle + 1)
-    if tick_age > age then low, sum = middle + 1, tick_sum else high, next_age = middle, tick_age end
-  end
-  return sum, next_age
+-- recent_ticks decodes the end of a limit.Timeline: the ticks within an age, and an older one if there is any, whose sum includes
+-- the rest. It returns an age and a sum for each.
+local function recent_ticks(timeline, age)
+  local text, size, stop = unpack(timeline)
+  size = min(size, 2 * (floor(max(0, age) / SPEND_TICK) + 3))
+  local ticks = {struct.unpack('<' .. string.rep('d', size), text, stop - 8 * size)}
+  table.remove(ticks) -- the position after the numbers
+  return ticks
 end

@@ -65,8 +65,8 @@ func (w *luaWriter) decodeStruct(t reflect.Type) {
 			w.decodeStruct(f.Type)
 			w.linef("parent.%s = t end", name)
 		case reflect.Slice:
-			if f.Type.Elem().Kind() == reflect.Int64 { // stays encoded
-				w.linef("t.%s = string.sub(text, at, at + 8 * _%[1]s - 1); at = at + 8 * _%[1]s", name)
+			if f.Type.Elem().Kind() == reflect.Int64 { // recent_ticks decodes it
+				w.linef("at = at + 8 * _%s; t.%[1]s = {text, _%[1]s, at}", name)
 				continue
 			}
 			w.linef("if not t.%s or #t.%[1]s ~= _%[1]s then t.%[1]s = {} end", name)

@@ -40,13 +40,14 @@ local function overflow_to_lease(b)
 end
 
 -- take_overflow pays for Lease.Spends, oldest overflow first. It returns the tokens paid.
-local function take_overflow(b, spends)
-  local overflow, paid, spent, next_age = b.overflow, 0, 0, math.huge
+local function take_overflow(b, timeline)
+  local overflow, paid, spent, n = b.overflow, 0, 0, 1
+  local age = now - (b.tick - #overflow + 1) * SPEND_TICK -- of the start of tick i
+  local spends = recent_ticks(timeline, age)
   for i = #overflow, 1, -1 do
-    local age = now - (b.tick - i + 1) * SPEND_TICK -- of the start of this tick
-    if next_age > age and spent - paid < overflow[i] then spent, next_age = sum_older(spends, age) end
-    local part = min(overflow[i], spent - paid)
-    overflow[i], paid = overflow[i] - part, paid + part
+    while spends[n] and spends[n] > age do spent, n = spends[n + 1], n + 2 end
+    local part = spent - paid < overflow[i] and spent - paid or overflow[i]
+    overflow[i], paid, age = overflow[i] - part, paid + part, age - SPEND_TICK
   end
   return paid
 end

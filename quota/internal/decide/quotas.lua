@@ -75,9 +75,11 @@ end
 local function update_storage(q, quota)
   update_reservation(q, quota)
   local max_age = now - floor((q.known_at or 0) / TICK) * TICK -- the last measurement includes older bytes
-  local bytes = sum_older(quota.stored, -math.huge) - sum_older(quota.stored, max_age)
-  if bytes > 0 then
-    local tick = floor((now - struct.unpack('<d', quota.stored, #quota.stored - 15)) / TICK) -- all are dated by the last
+  local stored = recent_ticks(quota.stored, max_age)
+  local included = #stored
+  while included > 0 and stored[included - 1] <= max_age do included = included - 2 end
+  if included < #stored then
+    local bytes, tick = stored[#stored] - (stored[included] or 0), floor((now - stored[#stored - 1]) / TICK) -- all are dated by the last
     q.usage, q.stored_by_tick[tick], q.dirty = q.usage + bytes, (q.stored_by_tick[tick] or 0) + bytes, true
   end
   if quota.min_usage > q.usage then q.usage, q.dirty = quota.min_usage, true end

@@ -86,7 +86,7 @@ func (s *Storage) Mirror(t int64) {
 func (s *Storage) Detach(now time.Time) {
 	unreported := s.Unreported
 	s.measured, s.Computed = s.Others, time.Time{}
-	s.Mirrored, s.Unreported, s.Stored = false, 0, nil
+	s.Mirrored, s.Unreported, s.Stored = false, 0, Timeline{}
 	s.Store(unreported, now, 0)
 }
 

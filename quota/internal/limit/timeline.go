@@ -6,25 +6,29 @@ import "time"
 const TimelineTick = 50 * time.Millisecond
 
 // Timeline records amounts that Redis learns of late, oldest first. The amounts of one tick have the time of the last.
-type Timeline []struct{ amount, at int64 }
+type Timeline struct {
+	earlier []int64 // at and sum of each earlier tick
+	at, sum int64   // of the last tick; its sum includes the earlier ones
+}
 
 // Add records an amount at time t.
 func (l *Timeline) Add(amount, t int64) {
-	if n := len(*l); n == 0 || (*l)[n-1].at/int64(TimelineTick) < t/int64(TimelineTick) {
-		*l = append(*l, struct{ amount, at int64 }{0, t})
+	if l.sum == 0 {
+		l.at = t
+	} else if l.at/int64(TimelineTick) < t/int64(TimelineTick) {
+		l.earlier = append(l.earlier, l.at, l.sum)
 	}
-	last := &(*l)[len(*l)-1]
-	last.amount, last.at = last.amount+amount, max(last.at, t)
+	l.at, l.sum = max(l.at, t), l.sum+amount
 }
 
 // Take empties the timeline. It returns two numbers for each tick: its age at time t in microseconds, and the sum of the amounts so far.
-func (l *Timeline) Take(t int64) []int64 {
-	pairs := make([]int64, 0, 2*len(*l))
-	var sum int64
-	for _, tick := range *l {
-		sum += tick.amount
-		pairs = append(pairs, time.Duration(t-tick.at).Microseconds(), sum)
+func (l *Timeline) Take(t int64) (pairs []int64) {
+	if l.sum > 0 {
+		pairs = append(l.earlier, l.at, l.sum)
 	}
-	*l = make(Timeline, 0, len(*l)) // the next one is probably as long
+	for i := 0; i < len(pairs); i += 2 {
+		pairs[i] = time.Duration(t - pairs[i]).Microseconds()
+	}
+	*l = Timeline{earlier: make([]int64, 0, len(pairs))} // the next one is probably as long
 	return pairs
 }

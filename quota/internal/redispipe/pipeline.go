@@ -70,8 +70,7 @@ type Pipeline struct {
 	Unavailable atomic.Bool
 	lanes       [LaneCount]lane
 	drains      sync.WaitGroup
-
-	Observe func(calls int, d time.Duration, err error) // called after each round trip
+	Observe     func(calls int, d time.Duration, err error) // called after each round trip
 }
 
 type lane struct {
@@ -119,8 +118,11 @@ func (p *Pipeline) Await(lane byte, x *Call) {
 	<-x.Done
 }
 
-// Flush sends a lane's queue in the background.
-func (p *Pipeline) Flush(lane byte) {
+// Flush adds calls to a lane's queue, and sends the queue in the background.
+func (p *Pipeline) Flush(lane byte, calls ...*Call) {
+	for _, x := range calls {
+		p.Send(lane, x)
+	}
 	l := &p.lanes[lane%LaneCount]
 	if l.enter() {
 		p.drains.Go(func() { p.drain(l) })
