@@ -21,6 +21,9 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 		t.Run(fmt.Sprintf("leases %v", leases), func(t *testing.T) {
 			w := newFleetWorld(t, server.Options(), leases)
 			g := w.limiter(nil, WithMonthStore(newFakeMonthStore()))
+			if !g.fleet().connect() { // which loads the scripts
+				t.Fatal(g.fleet().pipe.Failure())
+			}
 			client := redis.NewClient(server.Options())
 			t.Cleanup(func() { _ = client.Close() })
 			d := &double{t: t, client: client, from: w.prefix, to: "double:" + w.prefix}
