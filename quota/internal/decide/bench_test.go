@@ -51,8 +51,8 @@ func scriptMicros(b *testing.B, client *redis.Client) (micros float64) {
 // timeline returns an amount that was spent at every step for twelve seconds, as limit.Timeline.Take does.
 func timeline(step time.Duration, amount int64) []int64 {
 	var spends limit.Timeline
-	for t := range 12 * time.Second / step {
-		spends.Add(amount, int64(t*step))
+	for t := time.Duration(0); t < 12*time.Second; t += step {
+		spends.Add(amount, int64(t))
 	}
 	return spends.Take(int64(12 * time.Second))
 }
