@@ -163,12 +163,16 @@ func (p *Pipeline) roundTrip(l *lane) {
 		clusters[HashTag(l.queue[n].Keys[0])] = true
 		room -= max(1, l.queue[n].Cost)
 	}
+	timeout := p.Background
+	if slices.ContainsFunc(l.queue, func(x *Call) bool { return x.Done != nil }) { // a request waits for earlier round trips too
+		timeout = p.Budget
+	}
 	calls := slices.Clone(l.queue[:n])
 	l.queue = slices.Delete(l.queue, 0, n)
 	l.mu.Unlock()
 
 	began := time.Now()
-	err := p.exchange(calls)
+	err := p.exchange(calls, timeout)
 	p.Observe(len(calls), time.Since(began), err)
 	if err != nil {
 		p.Fail(err)
@@ -179,14 +183,10 @@ func (p *Pipeline) roundTrip(l *lane) {
 }
 
 // exchange executes the calls in one round trip, or two if Redis lacks a script. It returns the first error.
-func (p *Pipeline) exchange(calls []*Call) error {
+func (p *Pipeline) exchange(calls []*Call, timeout time.Duration) error {
 	if p.Unavailable.Load() {
 		setError(calls, ErrUnavailable)
 		return nil
-	}
-	timeout := p.Background
-	if slices.ContainsFunc(calls, func(x *Call) bool { return x.Done != nil }) {
-		timeout = p.Budget
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

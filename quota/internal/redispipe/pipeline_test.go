@@ -38,3 +38,20 @@ func TestARoundTripServesFewClusters(t *testing.T) {
 		t.Errorf("the round trips had %v calls; error %v", sizes, err)
 	}
 }
+
+// Otherwise a request could wait for many slow round trips in a row.
+func TestRoundTripsAheadOfARequestHaveItsBudget(t *testing.T) {
+	for _, awaited := range []bool{false, true} {
+		p := Pipeline{Budget: time.Nanosecond, Background: time.Minute, OnOutage: func(error) {}, Observe: func(int, time.Duration, error) {}}
+		p.Configure(redistest.Options(t), nil, nil)
+		keys := []string{"test:" + uuid.NewString()}
+		first, second := &Call{Script: Month, Keys: keys, Cost: maxPipeline}, &Call{Script: Month, Keys: keys}
+		if awaited {
+			second.Done = make(chan struct{})
+		}
+		p.Flush(0, first, second)
+		if err := p.Close(); err != nil || (first.Err != nil) != awaited {
+			t.Errorf("the second call is awaited: %t; the first ended with %v, and Close with %v", awaited, first.Err, err)
+		}
+	}
+}
