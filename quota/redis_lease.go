@@ -185,7 +185,7 @@ func (f *fleet) leasesCover(l *ledger, checks *redisChecks) bool {
 // spendLeases charges an admission to the leases that cover it.
 func (f *fleet) spendLeases(l *ledger, checks *redisChecks, a *Admission, t int64) {
 	a.inRedis, a.leased = true, true
-	due := a.slots > 0 // a parked poll needs renewals of its own; those of the leases are scheduled already
+	due := a.slots > 0 // a parked poll must schedule the renewal of its slot; leases are scheduled already
 	for _, i := range sharedLimits {
 		if !checks.shared[i] || i == limitDelivery { // deliveries are paid when their number is known
 			continue

@@ -8,7 +8,7 @@ flags=$(go env GOFLAGS)
 add() { [[ " $flags " == *" $1 "* ]] || flags+=${flags:+ }$1; }
 
 add -trimpath
-add "'-toolexec=/usr/bin/env GOGC=off GOMEMLIMIT=1500MiB'" # without garbage collection, the compiler needs a tenth less time
+add "'-toolexec=/usr/bin/env GOGC=off GOMEMLIMIT=1500MiB'" # the compiler is faster without garbage collection
 if [ -z "${TEST_FULL:-}" ]; then
 	for owner in queengate redis twmb; do add "'-gcflags=github.com/$owner/...=-l -dwarf=false'"; done
 fi

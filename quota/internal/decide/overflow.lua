@@ -46,7 +46,7 @@ local function take_overflow(b, timeline)
   local spends = recent_ticks(timeline, age)
   for i = #overflow, 1, -1 do
     while spends[n] and spends[n] > age do spent, n = spends[n + 1], n + 2 end
-    local part = spent - paid < overflow[i] and spent - paid or overflow[i]
+    local part = min(overflow[i], spent - paid)
     overflow[i], paid, age = overflow[i] - part, paid + part, age - SPEND_TICK
   end
   return paid

@@ -36,8 +36,8 @@ func (c *Config) declareQuota(s *conf.Set) {
 	s.Section("redis", "Redis. It shares limits between gateways; a single gateway does not need it.", "up", "gateway")
 	s.Secret(&c.Redis, "url", "Address of Redis: redis://[user:password@]host:port/db, rediss:// for TLS, or unix:///path. A Redis Cluster is detected. For Sentinel add ?master_name=NAME. addr=host:port adds further nodes or Sentinels. See docs/operations/redis.md.", conf.Flag("redis"))
 	s.Duration(&c.Quota.Budget, "budget",
-		"How long a request's round trip to Redis may take. Background calls get at least 100 ms. "+
-			"A request waits at most eight times this long for recalled leases. "+
+		"How long a request's round trip to Redis may take; it waits at most eight times that for recalled leases. "+
+			"Background calls get at least 100 ms. "+
 			"After one timeout, each gateway enforces its 1/N share of every plan until Redis responds again.",
 		time.Millisecond, time.Second)
 	s.Check(func() error {
