@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/queengate/queengate/internal/testkit"
@@ -267,6 +268,7 @@ func TestOnlyARequestMakesASlightlyLateReplyAnOutage(t *testing.T) {
 	g, c := newFleetWorld(t, redistest.Options(t), true).limiter(nil), clusterWith(limits(requestRate(100, 100), retained(1000)))
 	f := g.fleet()
 	a := admit(t, g, c, pop(), start)
+	f.beat(start)                   // the first is held to redis.budget
 	f.pipe.Budget = time.Nanosecond // every reply is late
 
 	for name, call := range map[string]func(){
@@ -282,5 +284,20 @@ func TestOnlyARequestMakesASlightlyLateReplyAnOutage(t *testing.T) {
 	}
 	if _, report, _ := g.Admit(c, pop(), start); !report.Degraded {
 		t.Error("a request waited for longer than redis.budget")
+	}
+}
+
+// An operator checks the status before the first request arrives.
+func TestTheFirstHeartbeatNoticesADistantRedis(t *testing.T) {
+	t.Parallel()
+	g := NewLimiter(slog.New(slog.DiscardHandler), WithFleet(FleetOptions{Redis: redistest.Options(t), Prefix: uuid.NewString()}))
+	f := g.fleet()
+	f.pipe.Budget, f.pipe.Background = time.Nanosecond, time.Minute
+	f.beat(start)
+	if status := g.FleetStatus(); status.Redis != "unavailable" || !strings.Contains(status.Problem, "redis.budget") {
+		t.Errorf("the status is %+v", status)
+	}
+	if err := f.pipe.Close(); err != nil {
+		t.Error(err)
 	}
 }

@@ -30,7 +30,7 @@ type leaseTerms struct {
 }
 
 var (
-	longLeases = &leaseTerms{period: 12 * time.Second, life: 14 * time.Second, ttl: decide.MaxLeaseTTL, size: 3, slots: 64}
+	longLeases = &leaseTerms{period: 9 * time.Second, life: 12 * time.Second, ttl: decide.MaxLeaseTTL, size: 4, slots: 64}
 
 	// shortLeases apply while recalls do not work. They are too small to be missed for long.
 	shortLeases = &leaseTerms{period: 200 * time.Millisecond, life: time.Second, ttl: 2 * time.Second, size: 0.25}

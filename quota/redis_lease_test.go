@@ -414,9 +414,9 @@ func TestRefusalsEndAfterALostRecallOrAKilledGateway(t *testing.T) {
 		all    int // a push that needs the leased part too
 		within time.Duration
 	}{
-		"rate, lost recall":  {false, messageRate(20, 100), 100, longLeases.period + time.Second},
+		"rate, lost recall":  {false, messageRate(20, 100), 100, 10 * time.Second},
 		"rate, killed":       {true, messageRate(20, 100), 100, decide.MaxLeaseTTL + 25*time.Second/20},
-		"month, lost recall": {false, allowance(1e6), 1e6 - 10, longLeases.period + time.Second},
+		"month, lost recall": {false, allowance(1e6), 1e6 - 10, 10 * time.Second},
 		"month, killed":      {true, allowance(1e6), 1e6 - 10, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {

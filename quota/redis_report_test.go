@@ -148,3 +148,48 @@ func TestRecoveryFromAnOutageIsPaced(t *testing.T) {
 		t.Error("the untouched lease was renewed")
 	}
 }
+
+// A round of tend can begin with a time that is older than the cluster's latest requests.
+func TestALateCallReportsOnlyUnmeasuredBytes(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 2, 0, retained(1<<30))
+	g := l.gateways[0]
+	store := func(pushes int) {
+		for range pushes {
+			l.now = l.now.Add(50 * time.Millisecond)
+			l.mustSend(g, bytesOf(1000))
+		}
+	}
+	store(200)
+	g.Measured(l.cluster, Usage{RetainedBytes: 200_000, ComputedAt: l.now.Add(20 * time.Millisecond)})
+	heard(g)
+	store(10)
+
+	l.world.now = func() time.Time { return l.now }
+	ledger := g.lock(l.cluster.ID)
+	ledger.recall("")
+	g.fleet().sync(ledger, g.at(l.now.Add(-200*time.Millisecond)))
+	ledger.mu.Unlock()
+	heard(g)
+	total, err := g.fleet().pipe.Client().HGet(t.Context(), g.fleet().keysOf(l.cluster.ID).Storage, "total").Int64()
+	if err != nil || total != 210_000 {
+		t.Errorf("Redis counts %d of 210,000 bytes; error %v", total, err)
+	}
+}
+
+func TestAnOutageOfFiveSecondsCostsNoLease(t *testing.T) {
+	t.Parallel()
+	gateways, c := twoGateways(t, true), clusterWith(messageRate(20, 100))
+	for i := range 24 {
+		if _, err := send(gateways[i%2], c, push(1), stored, start); err != nil {
+			t.Fatal(err)
+		}
+		heard(gateways[i%2])
+	}
+	timeOut(gateways...) // just before the renewals
+	end := start.Add(longLeases.period + 5*time.Second)
+	reconnect(end, gateways...)
+	if _, err := send(gateways[0], c, push(100), stored, end); err != nil {
+		t.Errorf("a full burst after the outage: %v", err)
+	}
+}

@@ -164,20 +164,47 @@ func TestTheMeasuringGatewayGetsAllClustersOfALargeCell(t *testing.T) {
 	}
 }
 
-// A decision waits for all calls that are queued before it.
-func TestMeasurementsDoNotPileUpBeforeDecisions(t *testing.T) {
-	t.Parallel()
-	l := newLeaseTest(t, 1, 0, free)
-	g, pipe := l.gateways[0], &l.gateways[0].fleet().pipe
+type measureAsEmpty struct{}
+
+func (measureAsEmpty) Measure(context.Context, *plans.Cluster) (Usage, error) {
+	return Usage{ComputedAt: start}, nil
+}
+
+// blockFirstLane keeps the first gateway's calls in lane 0 from being sent.
+func blockFirstLane(t *testing.T, l *leaseTest) (release func()) {
 	busy := make(chan struct{})
 	blocked, release := context.WithCancel(t.Context())
 	slow := func(*redispipe.Call) { // stands for a slow round trip
 		close(busy)
 		<-blocked.Done()
 	}
-	pipe.Send(0, &redispipe.Call{Script: redispipe.Month, Keys: []string{l.world.prefix + "slow"}, Then: slow})
-	pipe.Flush(0)
+	l.gateways[0].fleet().pipe.Flush(0, &redispipe.Call{Script: redispipe.Month, Keys: []string{l.world.prefix + "slow"}, Then: slow})
 	<-busy
+	return release
+}
+
+// The push that it serves waits for the queue anyway, within redis.budget.
+func TestAMeasurementForAPushDoesNotWaitForRedis(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 1, 0, free)
+	g := l.gateways[0]
+	g.measurer = measureAsEmpty{}
+	defer blockFirstLane(t, l)()
+	for range 2 * callsPerRound {
+		c := clusterWith(free)
+		c.ID[14] = 0 // selects the lane
+		if !g.Remeasure(t.Context(), c) {
+			t.Fatal("the measurement failed")
+		}
+	}
+}
+
+// A decision waits for all calls that are queued before it.
+func TestMeasurementsDoNotPileUpBeforeDecisions(t *testing.T) {
+	t.Parallel()
+	l := newLeaseTest(t, 1, 0, free)
+	g, pipe := l.gateways[0], &l.gateways[0].fleet().pipe
+	release := blockFirstLane(t, l)
 	longest := make(chan int, 1)
 	go func() {
 		queued := 0

@@ -22,12 +22,13 @@ func (l *Timeline) Add(amount, t int64) {
 }
 
 // Take empties the timeline. It returns two numbers for each tick: its age at time t in microseconds, and the sum of the amounts so far.
+// No age is negative, even if the caller read its clock before the last amount was added.
 func (l *Timeline) Take(t int64) (pairs []int64) {
 	if l.sum > 0 {
 		pairs = append(l.earlier, l.at, l.sum)
 	}
 	for i := 0; i < len(pairs); i += 2 {
-		pairs[i] = time.Duration(t - pairs[i]).Microseconds()
+		pairs[i] = time.Duration(max(t, l.at) - pairs[i]).Microseconds()
 	}
 	*l = Timeline{earlier: make([]int64, 0, len(pairs))} // the next one is probably as long
 	return pairs

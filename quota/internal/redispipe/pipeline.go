@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -74,6 +73,8 @@ type Pipeline struct {
 }
 
 type lane struct {
+	inBackground atomic.Bool // its latest round trip may take longer than Budget
+
 	mu    sync.Mutex // guards all below
 	queue []*Call
 	busy  bool // a goroutine is draining the queue
@@ -83,16 +84,19 @@ type lane struct {
 func (p *Pipeline) Send(lane byte, x *Call) {
 	l := &p.lanes[lane%LaneCount]
 	l.mu.Lock()
-	full := len(l.queue) >= maxQueue
-	if !full {
-		l.queue = append(l.queue, x)
+	defer l.mu.Unlock()
+	if len(l.queue) >= maxQueue {
+		p.reject(x, errors.New("too many calls are queued for Redis"))
+		return
 	}
-	l.mu.Unlock()
-	if full {
-		p.Fail(errors.New("too many calls are queued for Redis"))
-		x.Err = ErrUnavailable
-		p.drains.Go(x.finish) // the caller may hold a lock that Then needs
-	}
+	l.queue = append(l.queue, x)
+}
+
+// reject starts an outage, and ends a call without sending it.
+func (p *Pipeline) reject(x *Call, cause error) {
+	p.Fail(cause)
+	x.Err = ErrUnavailable
+	p.drains.Go(x.finish) // the caller may hold a lock that Then needs
 }
 
 // Queued returns how many calls wait for a lane's next round trip.
@@ -114,8 +118,20 @@ func (p *Pipeline) Await(lane byte, x *Call) {
 		if !l.leave() {
 			p.drains.Go(func() { p.drain(l) })
 		}
+	} else if l.inBackground.Load() {
+		defer time.AfterFunc(p.Budget, func() { p.giveUp(l, x) }).Stop()
 	}
 	<-x.Done
+}
+
+// giveUp rejects a call that has waited for Budget, if it is still behind a background round trip.
+func (p *Pipeline) giveUp(l *lane, x *Call) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if at := slices.Index(l.queue, x); at >= 0 && l.inBackground.Load() {
+		l.queue = slices.Delete(l.queue, at, at+1)
+		p.reject(x, context.DeadlineExceeded)
+	}
 }
 
 // Flush adds calls to a lane's queue, and sends the queue in the background.
@@ -167,6 +183,7 @@ func (p *Pipeline) roundTrip(l *lane) {
 	if slices.ContainsFunc(l.queue, func(x *Call) bool { return x.Done != nil }) { // a request waits for earlier round trips too
 		timeout = p.Budget
 	}
+	l.inBackground.Store(timeout > p.Budget)
 	calls := slices.Clone(l.queue[:n])
 	l.queue = slices.Delete(l.queue, 0, n)
 	l.mu.Unlock()
@@ -190,8 +207,8 @@ func (p *Pipeline) exchange(calls []*Call, timeout time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	if unknown := p.round(ctx, calls, false); len(unknown) > 0 {
-		p.round(ctx, unknown, true)
+	if unknown := p.round(ctx, calls, (*redis.Script).EvalSha); len(unknown) > 0 {
+		p.round(ctx, unknown, (*redis.Script).Eval)
 	}
 	for _, x := range calls {
 		if x.Err != nil {
@@ -201,19 +218,15 @@ func (p *Pipeline) exchange(calls []*Call, timeout time.Duration) error {
 	return nil
 }
 
-// round sends the calls with EVAL if whole is set, else with EVALSHA. It returns those that got NOSCRIPT and so had no
-// effect.
-func (p *Pipeline) round(ctx context.Context, calls []*Call, whole bool) (unknown []*Call) {
+type evalFunc func(*redis.Script, context.Context, redis.Scripter, []string, ...any) *redis.Cmd
+
+// round sends the calls with EVAL or EVALSHA. It returns those that got NOSCRIPT and so had no effect.
+func (p *Pipeline) round(ctx context.Context, calls []*Call, eval evalFunc) (unknown []*Call) {
 	pipeline := p.Client().Pipeline()
 	runs := batchesOf(calls)
 	replies := make([]*redis.Cmd, len(runs))
 	for i, r := range runs {
-		x := r[0]
-		if args := r.args(); whole {
-			replies[i] = x.Script.Eval(ctx, pipeline, x.Keys, args...)
-		} else {
-			replies[i] = x.Script.EvalSha(ctx, pipeline, x.Keys, args...)
-		}
+		replies[i] = eval(r[0].Script, ctx, pipeline, r[0].Keys, r.args()...)
 	}
 	_, _ = pipeline.Exec(ctx) // every command has its own error
 	for i, r := range runs {
@@ -221,7 +234,7 @@ func (p *Pipeline) round(ctx context.Context, calls []*Call, whole bool) (unknow
 		if err == nil {
 			continue
 		}
-		if !whole && strings.HasPrefix(err.Error(), "NOSCRIPT") {
+		if redis.HasErrorPrefix(err, "NOSCRIPT") {
 			unknown = append(unknown, r...)
 		}
 		setError(r, fmt.Errorf("run Redis script: %w", err))
@@ -258,8 +271,5 @@ func (p *Pipeline) Close() error {
 	if client := p.detected.Load(); client != nil {
 		err = errors.Join(err, (*client).Close())
 	}
-	if err != nil {
-		return fmt.Errorf("close redis: %w", err)
-	}
-	return nil
+	return err
 }

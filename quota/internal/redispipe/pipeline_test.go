@@ -1,12 +1,15 @@
 package redispipe
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 )
 
@@ -53,5 +56,26 @@ func TestRoundTripsAheadOfARequestHaveItsBudget(t *testing.T) {
 		if err := p.Close(); err != nil || (first.Err != nil) != awaited {
 			t.Errorf("the second call is awaited: %t; the first ended with %v, and Close with %v", awaited, first.Err, err)
 		}
+	}
+}
+
+func TestARequestGivesUpBehindAHangingBackgroundCall(t *testing.T) {
+	p := Pipeline{Budget: time.Millisecond, Background: time.Minute, OnOutage: func(error) {}}
+	hang := make(chan struct{})
+	p.Observe = func(int, time.Duration, error) { <-hang }
+	p.Configure(redistest.Options(t), nil, nil)
+	keys := []string{"test:" + uuid.NewString()}
+	p.Flush(0, &Call{Script: Month, Keys: keys})
+	testkit.Eventually(t, time.Minute, "the background call is sent", func() bool { return p.Queued(0) == 0 })
+
+	request := &Call{Script: Month, Keys: keys, Done: make(chan struct{})}
+	p.Send(0, request)
+	p.Await(0, request)
+	if !errors.Is(request.Err, ErrUnavailable) || !errors.Is(p.Failure(), context.DeadlineExceeded) {
+		t.Errorf("the request ended with %v, and the pipeline's failure is %v", request.Err, p.Failure())
+	}
+	close(hang)
+	if err := p.Close(); err != nil {
+		t.Error(err)
 	}
 }
