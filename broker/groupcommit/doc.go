@@ -40,11 +40,11 @@
 // The database decides on duplicates, under the partition's row lock. The cache only narrows its search. For a loaded
 // partition, the cache covers every transaction id up to an offset, the watermark, and the database searches only after it.
 // While one broker writes the partition, that leaves nothing to search. Pushes with an id that is in the cache get a
-// segment of their own, whose search starts at the earliest match, so other pushes never pay for it. watermark.go and
-// slices.go have the data structure, load.go and reload.go fill it and cache.go evicts from it.
+// segment of their own, whose search starts at the earliest match, so other pushes never pay for it. The cache is in the files
+// dedup_*.go: watermark, slices and table have the data structure, load and reload fill it, and cache evicts from it.
 //
 // The database refuses a long search in a shared commit. The batch then searches outside it, with the help of the index
-// (search.go), and is sent again. docs/design/deduplication.md explains why generated ids need no search.
+// (dedup_search.go), and is sent again. docs/design/deduplication.md explains why generated ids need no search.
 //
 // Transactions write to partitions without a flush. They lock the write queues meanwhile (hold.go), so that they use and
 // update the same watermarks, and no push runs into their row locks.

@@ -2,7 +2,6 @@ package groupcommit
 
 import (
 	"runtime"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -58,32 +57,10 @@ func (w *worker) take() (delay time.Duration, ok bool) {
 	if f.timed == w {
 		f.timed = nil
 	}
-	lane, other := f.laneDueLocked(), f.largestFlightLocked()
-	if f.ready.Len() == 0 || f.inFlight >= maxFlushes && !lane {
-		f.armed = false
-		return 0, false
+	if delay, due := w.flushDueLocked(now); !due {
+		return delay, false
 	}
-	if f.inFlight > 0 {
-		delay = f.pace.secondFlushDelay(now.Sub(other.started), f.waiting)
-		if delay > 0 && other.bytes < largeFlush && !lane {
-			f.armed = true
-			if f.timed != nil { // one timer is enough, and this flusher stays free for the next push
-				return 0, false
-			}
-			f.timed = w
-			return delay, false
-		}
-		f.stats.Seconds++
-	}
-	f.armed = false
-	size := f.cfg.MaxBundleBytes
-	var eligible func(uuid.UUID, int64) bool
-	if other.bytes >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
-		size, eligible = min(size, expressFlush), smallPush
-	} else if f.othersWillOvertakeLocked() {
-		eligible = f.cannotOvertakeLocked
-		signal(f.overtakeC)
-	}
+	size, eligible := f.bundleLimitsLocked()
 	bytes := w.fillLocked(size, f.cfg.MaxBundlePartitions, eligible)
 	if len(w.batches) == 0 {
 		return 0, false
@@ -92,6 +69,44 @@ func (w *worker) take() (delay time.Duration, ok bool) {
 	f.flights[w.index] = flight{now, bytes, w.markDominantLocked()}
 	f.openLaneLocked()
 	return 0, true
+}
+
+// flushDueLocked reports whether the worker may start a flush. If not, delay is when it should ask again; 0 means at the next push.
+func (w *worker) flushDueLocked(now time.Time) (delay time.Duration, due bool) {
+	f := w.f
+	f.armed = false
+	lane := f.laneDueLocked()
+	if f.ready.Len() == 0 || f.inFlight >= maxFlushes && !lane {
+		return 0, false
+	}
+	if f.inFlight == 0 {
+		return 0, true
+	}
+	other := f.largestFlightLocked()
+	delay = f.pace.secondFlushDelay(now.Sub(other.started), f.waiting)
+	if delay <= 0 || other.bytes >= largeFlush || lane {
+		f.stats.Seconds++
+		return 0, true
+	}
+	f.armed = true
+	if f.timed != nil { // one timer is enough, and this flusher stays free for the next push
+		return 0, false
+	}
+	f.timed = w
+	return delay, false
+}
+
+// bundleLimitsLocked returns the size of the next bundle, and which tenants may fill it; nil means all. Beside a bulk flush in a
+// contended database, it is an express bundle of small pushes. Tenants that will overtake a slow flush get a bundle of their own.
+func (f *Committer) bundleLimitsLocked() (size int64, eligible func(tenant uuid.UUID, need int64) bool) {
+	if f.largestFlightLocked().bytes >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
+		return min(f.cfg.MaxBundleBytes, expressFlush), smallPush
+	}
+	if f.othersWillOvertakeLocked() {
+		signal(f.overtakeC)
+		return f.cfg.MaxBundleBytes, f.cannotOvertakeLocked
+	}
+	return f.cfg.MaxBundleBytes, nil
 }
 
 func smallPush(_ uuid.UUID, need int64) bool { return need <= expressFlush }
@@ -163,59 +178,4 @@ func (w *worker) fillLocked(size int64, partitions int, eligible func(tenant uui
 		f.waiting -= frames
 	}
 	return size - room
-}
-
-// startBlockingCallLocked schedules a blocking call, or a page of a search, for the write queue's undecided batch.
-func (f *Committer) startBlockingCallLocked(wq *writeQueue) {
-	wq.state = queueInFlight
-	tenant := wq.part.Tenant
-	if f.blocked[tenant] = append(f.blocked[tenant], wq); len(f.blocked[tenant]) > maxTenantBlockingCalls {
-		return
-	}
-	f.blocking.queue.Push(tenant, wq)
-	if f.blocking.active < f.blocking.limit {
-		f.blocking.active++
-		f.workers.Go(f.blockingCallLoop)
-	}
-}
-
-// blockingCallLoop makes blocking calls until no write queue needs one.
-func (f *Committer) blockingCallLoop() {
-	w := &worker{f: f, index: -1}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for wq := f.blocking.next(); wq != nil; wq = f.blocking.next() {
-		tenant := wq.part.Tenant
-		f.cache.attach(wq)
-		wq.takeLocked(0, true)
-		bt, _ := wq.detachBatchLocked()
-		if bt.unverified {
-			f.mu.Unlock()
-			f.searchPage(bt)
-			f.mu.Lock()
-			wq.retry = bt
-			f.scheduleLocked(wq, time.Time{})
-		} else {
-			bt.skips, bt.alone = 0, false
-			f.stats.Solos++
-			f.mu.Unlock()
-			w.batches = append(w.batches, bt)
-			w.flush()
-			f.mu.Lock()
-		}
-		f.endBlockingCallLocked(tenant, wq)
-	}
-	f.blocking.active--
-}
-
-// endBlockingCallLocked schedules the tenant's next blocking call in place of that of wq.
-func (f *Committer) endBlockingCallLocked(tenant uuid.UUID, wq *writeQueue) {
-	i := slices.Index(f.blocked[tenant], wq)
-	rest := slices.Delete(f.blocked[tenant], i, i+1)
-	f.blocked[tenant] = rest
-	if len(rest) == 0 {
-		delete(f.blocked, tenant)
-	} else if len(rest) >= maxTenantBlockingCalls {
-		f.blocking.queue.Push(tenant, rest[maxTenantBlockingCalls-1])
-	}
 }

@@ -194,12 +194,12 @@ var All = append([]Mutant{
 	},
 	{
 		"a push overtakes what waits in the spool",
-		edit("broker/spool.go", "case p.b.spool.Messages() == 0:", "case true:"),
+		edit("broker/push_spool.go", "case p.b.spool.Messages() == 0:", "case true:"),
 		test("./broker", "TestPushDoesNotOvertakeSpooledMessages"),
 	},
 	{
 		"answers of a push stand at the wrong items",
-		edit("broker/push.go", "		v := &g.out[at.frame]", "		v := &g.out[len(g.out)-1-at.frame]"),
+		edit("broker/push_results.go", "		v := &g.out[at.frame]", "		v := &g.out[len(g.out)-1-at.frame]"),
 		Kill{Run: []string{"-workloads", "W1", "-nemeses", "none", "-load", "10s", "-brokers", "1"}, Rule: "O4"}.
 			andTest("./broker", "TestPushResultsFollowTheOrderOfItsItems"),
 	},
@@ -312,7 +312,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a push that a broker refused keeps its places",
-		edit("proxy/step_forward.go",
+		edit("proxy/forward_settle.go",
 			"	case status >= 500 && hadNoEffect(resp):\n		g.refund(ex)\n",
 			"	case status >= 500 && hadNoEffect(resp):\n		ex.admission = nil\n"),
 		test("./proxy", "TestFailedPushReservesNoName"),
@@ -320,7 +320,7 @@ var All = append([]Mutant{
 	{
 		"a deleted queue keeps its place",
 		[]Edit{
-			{"proxy/step_forward.go", "		g.limiter.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
+			{"proxy/forward_settle.go", "		g.limiter.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
 			{"quota/load.go", "	return !early && g.ensureNames(ctx, c, true) == nil", "	return early && g.ensureNames(ctx, c, true) == nil"},
 		},
 		Kill{Run: gates("G3", "none", "-load", "20s"), Rule: "C5"}.
@@ -381,7 +381,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a pop hands on what its broker says",
-		edit("proxy/step_forward.go", "serverError := resp.Status() >= 500 &&", "serverError := resp.Status() >= 999 &&"),
+		edit("proxy/forward_degrade.go", "serverError := resp.Status() >= 500 &&", "serverError := resp.Status() >= 999 &&"),
 		Kill{Run: []string{
 			"-workloads", "G11", "-nemeses", "N4:errors", "-brokers", "3", "-gateways", "2", "-quiet", "3s", "-once=false", "-load", "50s",
 		}, Rule: "P1"}.
