@@ -17,7 +17,7 @@ const maxHandoffBytes = 1 << 20
 
 // handoff is a poll's claim in a push. The push's goroutine writes it, and the poll reads it after done is closed.
 type handoff struct {
-	waiter  *park.Ticket
+	waiter  *park.Waiter
 	claim   store.Claim
 	gate    store.Gate
 	segment int // index in the push batch

@@ -27,7 +27,7 @@ func (n *nextPop) completeJobs(groups []store.AckGroup) []ackCall {
 	}
 	queue := n.queueToShare(groups)
 	if queue == nil || !queue.Options.Unordered || n.req.Conflation || n.b.databaseFault() != "" ||
-		n.waiter.Lookup(n.cachedPartition) != nil || n.waiter.Ring().Empty() {
+		n.waiter.Lookup(n.cachedPartition) != nil || n.waiter.ReadySet().Empty() {
 		return nil
 	}
 	acks := n.jobAcksOf(groups)
@@ -37,7 +37,7 @@ func (n *nextPop) completeJobs(groups []store.AckGroup) []ackCall {
 	s := n.newLeaseSet(queue)
 	s.acks = acks
 	n.declareLeases(queue)
-	if err := s.claim(n.waiter.TakeLeases(s.room())); err != nil {
+	if err := s.claim(n.waiter.ReserveLeases(s.room())); err != nil {
 		n.waiter.Return(databaseBackoff) // the next pop reports the error if it persists
 	}
 	n.ackUndecided(acks.calls)

@@ -41,7 +41,7 @@ type leaseSet struct {
 }
 
 func (p *popCall) newLeaseSet(queue *store.Queue) leaseSet {
-	s := leaseSet{pop: p, queue: queue, batch: p.req.maxMessages, memory: max(p.waiter.Ring().ExpectedBytes(), minClaimBytes), began: time.Now()}
+	s := leaseSet{pop: p, queue: queue, batch: p.req.maxMessages, memory: max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes), began: time.Now()}
 	if queue != nil && queue.Options.Unordered {
 		s.batch = min(s.batch, max(queue.Options.MaxBatch, 1))
 	}
@@ -64,7 +64,7 @@ func (p *popCall) claimLeases(queue *store.Queue) claimAttempt {
 		if p.x.ReleaseResponse(); !p.reserveMemory(s.responseBytes(1)) {
 			return claimAttempt{err: httpapi.ErrResponseBudget}
 		}
-		if err := s.claim(p.waiter.TakeLeases(s.room())); len(s.got) == 0 && (err != nil || !s.tooLarge) {
+		if err := s.claim(p.waiter.ReserveLeases(s.room())); len(s.got) == 0 && (err != nil || !s.tooLarge) {
 			p.claim.lastWasEmpty = true
 			return claimAttempt{retry: true, err: err}
 		}
@@ -100,7 +100,7 @@ func (s *leaseSet) responseBytes(n int) int64 {
 // the work was divided, a surplus claim would take another poll's job.
 func (s *leaseSet) topUpCandidates() []park.Candidate {
 	n := s.room()
-	all := s.pop.waiter.TakeLeases(n)
+	all := s.pop.waiter.ReserveLeases(n)
 	if len(all) > 0 && s.queue != nil && s.queue.Options.Unordered && !s.pop.waiter.Divided() {
 		for i := 0; len(all) < n; i++ {
 			all = append(all, all[i])
@@ -172,7 +172,7 @@ func (s *leaseSet) review(verdicts []store.Claimed) {
 		s.missed = s.missed || v.Status != store.ClaimTook || v.Exhausted || v.Left != nil && v.Left.Messages > 0
 		if v.Status == store.ClaimTooLarge {
 			s.tooLarge, s.memory = true, max(s.memory, withHeadroom(v.Memory))
-			s.pop.waiter.Ring().ExpectBytes(s.memory)
+			s.pop.waiter.ReadySet().ExpectBytes(s.memory)
 		}
 	}
 }

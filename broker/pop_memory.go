@@ -11,7 +11,7 @@ import (
 // claimWithinBudget reserves the response memory that the group's recent pops needed, and claims. If that is too little,
 // the database leases nothing and reports the size, so a pop never waits for memory while it holds a lease.
 func (p *popCall) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
-	c.Memory = max(p.waiter.Ring().ExpectedBytes(), minClaimBytes)
+	c.Memory = max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes)
 	for {
 		if !p.reserveMemory(c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes) {
 			return nil, httpapi.ErrResponseBudget
@@ -32,7 +32,9 @@ func withHeadroom(memory int64) int64 { return memory + memory/4 }
 
 // decayMemoryEstimate records slightly less than the memory that sufficed for a claim. The group's estimate thus shrinks
 // until a claim is too large and raises it.
-func (p *popCall) decayMemoryEstimate(memory int64) { p.waiter.Ring().ExpectBytes(memory - memory/128) }
+func (p *popCall) decayMemoryEstimate(memory int64) {
+	p.waiter.ReadySet().ExpectBytes(memory - memory/128)
+}
 
 // reserveMemory waits for response memory, at most until the pop's deadline or its client's hang-up.
 func (p *popCall) reserveMemory(size int64) bool {
@@ -51,7 +53,7 @@ func (p *popCall) reserveMemory(size int64) bool {
 
 // tryReserveMemory sets and reserves the response memory of a claim, if it can do so without waiting.
 func (p *popCall) tryReserveMemory(c *store.Claim) bool {
-	c.Memory = max(p.waiter.Ring().ExpectedBytes(), minClaimBytes)
+	c.Memory = max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes)
 	size := c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes
 	if !p.b.resources.Responses.TryAcquire(p.req.key.Tenant, size) {
 		return false

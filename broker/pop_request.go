@@ -124,7 +124,7 @@ func (r *popRequest) allowsAutopilot() bool {
 // autopilotPartitions returns how many partitions the group's recent claims needed to fill a batch. It is capped at this
 // pop's share of the ready partitions, so that other consumers get work too, and is 1 until the group has a history.
 func (p *popCall) autopilotPartitions(batch int) int {
-	perPartition, claims := p.waiter.Ring().Yield()
+	perPartition, claims := p.waiter.ReadySet().Yield()
 	ready, pops := p.waiter.Supply()
 	if claims < int64(p.b.cfg.AutopilotDwellPops) {
 		return 1

@@ -85,7 +85,7 @@ func (p *popCall) newClaimed(c *store.Claim, queues []string, gates []store.Gate
 	if p.claim.lastWasEmpty = len(got.verdicts) == 0; p.claim.lastWasEmpty {
 		return nil
 	}
-	p.waiter.Ring().Took(len(got.verdicts), int(countMessages(got.verdicts)))
+	p.waiter.ReadySet().Took(len(got.verdicts), int(countMessages(got.verdicts)))
 	return got
 }
 

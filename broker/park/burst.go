@@ -42,22 +42,22 @@ func (b *queueState) endBurst(u burst) {
 
 // burstLocked returns the push to wait for if the waiter wakes now, or nil. That is the oldest, so that a poll on a busy queue
 // does not wait for the pushes behind the one that woke it.
-func (t *Ticket) burstLocked() burst {
-	if all := t.ring.queue.bursts; len(all) > 0 && t.leases > 1 && t.pin == (Pin{}) {
+func (w *Waiter) burstLocked() burst {
+	if all := w.readySet.queue.bursts; len(all) > 0 && w.leases > 1 && w.pin == (Pin{}) {
 		return all[0]
 	}
 	return nil
 }
 
 // awaitBurst waits for the push that was in progress when the waiter woke.
-func (t *Ticket) awaitBurst() {
-	if t.burst == nil {
+func (w *Waiter) awaitBurst() {
+	if w.burst == nil {
 		return
 	}
 	select {
-	case <-t.burst:
+	case <-w.burst:
 	case <-time.After(maxBurstWait):
-		t.ring.queue.endBurst(t.burst)
+		w.readySet.queue.endBurst(w.burst)
 	}
-	t.burst = nil
+	w.burst = nil
 }

@@ -8,13 +8,13 @@ import (
 
 func TestParkedWaiterWakesOnceOnTheFirstEvent(t *testing.T) {
 	for name, c := range map[string]struct {
-		happens func(*Registry, *Ticket)
+		happens func(*Registry, *Waiter)
 		want    Wake
 	}{
-		"a mark":    {func(reg *Registry, _ *Ticket) { reg.Mark(tenant, "orders", 1, 0, 0) }, Ready},
-		"its time":  {func(*Registry, *Ticket) { time.Sleep(time.Minute) }, Deadline},
-		"a hang-up": {func(_ *Registry, tk *Ticket) { tk.Abandon() }, Gone},
-		"the drain": {func(reg *Registry, _ *Ticket) { reg.Drain() }, Drained},
+		"a mark":    {func(reg *Registry, _ *Waiter) { reg.Notify(tenant, "orders", 1, 0, 0) }, Ready},
+		"its time":  {func(*Registry, *Waiter) { time.Sleep(time.Minute) }, Deadline},
+		"a hang-up": {func(_ *Registry, tk *Waiter) { tk.Abandon() }, Gone},
+		"the drain": {func(reg *Registry, _ *Waiter) { reg.Drain() }, Drained},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, reg *Registry) {
@@ -33,7 +33,7 @@ func TestParkedWaiterWakesOnceOnTheFirstEvent(t *testing.T) {
 				c.happens(reg, tk)
 				synctest.Wait()
 				tk.Abandon() // too late to have an effect
-				reg.Mark(tenant, "orders", 2, 0, 0)
+				reg.Notify(tenant, "orders", 2, 0, 0)
 				time.Sleep(time.Hour)
 				if len(wakes) != 1 {
 					t.Fatalf("woken %d times, want once", len(wakes))
@@ -55,7 +55,7 @@ func TestWaiterIsNotParkedWithoutNeed(t *testing.T) {
 		if w, parked := tk.Park(time.Now(), never); parked || w != Deadline {
 			t.Errorf("without time: %v, %v", w, parked)
 		}
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		if w, parked := tk.Park(time.Now().Add(time.Hour), never); parked || w != Ready {
 			t.Errorf("with a ready partition: %v, %v", w, parked)
 		}
@@ -73,7 +73,7 @@ func TestAbandonedWaiterPassesOnItsPartition(t *testing.T) {
 		tk := reg.Join(key, Pin{})
 		woken := make(chan Wake, 1)
 		tk.Park(time.Now().Add(time.Hour), func(w Wake) { woken <- w })
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		tk.Abandon()
 		if w := <-woken; w != Ready {
 			t.Errorf("woken by %v", w)
@@ -81,6 +81,6 @@ func TestAbandonedWaiterPassesOnItsPartition(t *testing.T) {
 		next := start(reg, key, Pin{}, time.Hour, nil)
 		tk.Leave()
 		want(t, next, Ready, 1)
-		next.ticket.Leave()
+		next.waiter.Leave()
 	})
 }

@@ -3,7 +3,7 @@ package park
 import "github.com/google/uuid"
 
 // Attach sets the value that Expect passes to accept for this waiter. Call it before the first wait.
-func (t *Ticket) Attach(poll any) { t.poll = poll }
+func (w *Waiter) Attach(poll any) { w.poll = poll }
 
 // Expect announces a push that has not committed yet. For each group with nothing pending on the partition, it calls
 // accept with the value attached to the oldest waiter. If accept returns true, that waiter wakes with the partition
@@ -17,21 +17,21 @@ func (reg *Registry) Expect(tenant uuid.UUID, queue string, partition int64, acc
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, r := range b.rings.All() {
+	for _, r := range b.readySets.All() {
 		if !r.nothingPendingLocked(partition) {
 			continue
 		}
-		if t := r.oldestWaiterLocked(partition); t != nil && t.parked != nil && t.poll != nil && t.burstLocked() == nil && accept(t.poll) {
+		if w := r.oldestWaiterLocked(partition); w != nil && w.parked != nil && w.poll != nil && w.burstLocked() == nil && accept(w.poll) {
 			e, _ := r.pushedEntryLocked(queue, partition)
 			r.offerLocked(e, false)
-			t.leaveWokenLocked() // the push carries its only claim
+			w.leaveWokenLocked() // the push carries its only claim
 		}
 	}
 }
 
 // nothingPendingLocked reports whether the partition has nothing to claim, and no claim in progress. A partition that has been idle for
 // long has no entry.
-func (r *Ring) nothingPendingLocked(partition int64) bool {
+func (r *ReadySet) nothingPendingLocked(partition int64) bool {
 	e := r.entries.At(partition)
 	if e == nil {
 		return r.overflow == nil
@@ -41,10 +41,10 @@ func (r *Ring) nothingPendingLocked(partition int64) bool {
 
 // JobStored counts the job at an offset as the share that Expect gave the waiter, so that its announcement wakes no second
 // waiter. The push calls it after its commit, while the waiter's owner still waits for the result.
-func (t *Ticket) JobStored(offset int64) {
-	t.ring.queue.mu.Lock()
-	defer t.ring.queue.mu.Unlock()
-	for _, e := range t.reserved {
+func (w *Waiter) JobStored(offset int64) {
+	w.readySet.queue.mu.Lock()
+	defer w.readySet.queue.mu.Unlock()
+	for _, e := range w.reserved {
 		if e.state == idle && e.last < offset {
 			e.last, e.base = offset, offset
 		}

@@ -11,14 +11,14 @@ const heldPerWake = 2
 
 // WakeHeld reports that a lease has ended for which the group's held partitions may be waiting. See Outcome.Held.
 func (reg *Registry) WakeHeld(k Key) {
-	reg.withRings(k, func(r *Ring) {
+	reg.withReadySets(k, func(r *ReadySet) {
 		r.turnEnded = time.Now()
 		r.wakeHeldLocked()
 	})
 }
 
 // wakeHeldLocked wakes held partitions of the lowest level.
-func (r *Ring) wakeHeldLocked() {
+func (r *ReadySet) wakeHeldLocked() {
 	for range heldPerWake {
 		var first *entry
 		for e, level := range r.held {
@@ -34,7 +34,7 @@ func (r *Ring) wakeHeldLocked() {
 }
 
 // reportHeldLocked applies Outcome.Held, after the rest of the outcome.
-func (r *Ring) reportHeldLocked(e *entry, level int) {
+func (r *ReadySet) reportHeldLocked(e *entry, level int) {
 	was := r.held[e]
 	switch {
 	case level == 0 || e.dead:

@@ -15,7 +15,7 @@ func TestHeldPartitionsWakeByLevel(t *testing.T) {
 		p := reg.Join(key, Pin{})
 		wantReady := func(want ...int64) {
 			t.Helper()
-			if got := p.Take(8); !slices.Equal(got, want) {
+			if got := p.Reserve(8); !slices.Equal(got, want) {
 				t.Fatalf("partitions %v are ready, want %v", got, want)
 			}
 		}

@@ -6,10 +6,10 @@ import (
 )
 
 // parkForLeases parks a poll for each number of leases. maxBatch is 0 for an ordered queue.
-func parkForLeases(reg *Registry, maxBatch int, leases ...int) (polls []*Ticket) {
+func parkForLeases(reg *Registry, maxBatch int, leases ...int) (polls []*Waiter) {
 	for _, n := range leases {
 		p := reg.Join(key, Pin{})
-		p.Ring().SetShared(maxBatch)
+		p.ReadySet().SetShared(maxBatch)
 		p.WantLeases(n, 1)
 		p.Park(time.Now().Add(time.Hour), func(Wake) {})
 		polls = append(polls, p)
@@ -20,19 +20,19 @@ func parkForLeases(reg *Registry, maxBatch int, leases ...int) (polls []*Ticket)
 // pushBurst announces n jobs that can run at once.
 func pushBurst(reg *Registry, maxBatch int, n int64) {
 	if maxBatch > 0 {
-		reg.Mark(tenant, key.Queue, 1, n-1, n)
+		reg.Notify(tenant, key.Queue, 1, n-1, n)
 		return
 	}
 	var pushes []Push
 	for i := range n {
 		pushes = append(pushes, Push{tenant, key.Queue, i + 1, 0, 1}, Push{tenant, "other", -i, 0, 1})
 	}
-	reg.MarkAll(pushes)
+	reg.NotifyAll(pushes)
 }
 
-func wantLeases(t *testing.T, p *Ticket, asked, want int) {
+func wantLeases(t *testing.T, p *Waiter, asked, want int) {
 	t.Helper()
-	if got := len(p.TakeLeases(asked)); got != want {
+	if got := len(p.ReserveLeases(asked)); got != want {
 		t.Errorf("got %d of %d leases, want %d", got, asked, want)
 	}
 }
@@ -79,7 +79,7 @@ func TestALateReportDoesNotOfferAnotherPollsPart(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		polls := parkForLeases(reg, 1, 20, 20, 20)
 		pushBurst(reg, 1, 6)
-		report := func(p *Ticket, left int64) {
+		report := func(p *Waiter, left int64) {
 			wantLeases(t, p, 20, 2)
 			o := Outcome{Kind: Shared, Last: 5, Left: left, MaxBatch: 1}
 			p.Report([]Outcome{o, o})

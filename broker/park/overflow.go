@@ -56,7 +56,7 @@ func (o *overflow) raise(partition, last int64) bool {
 }
 
 // spillLocked drops e and appends its partition to the overflow.
-func (r *Ring) spillLocked(e *entry) {
+func (r *ReadySet) spillLocked(e *entry) {
 	r.dropLocked(e)
 	if r.overflow == nil {
 		r.overflow = &overflow{}
@@ -65,7 +65,7 @@ func (r *Ring) spillLocked(e *entry) {
 }
 
 // refillLocked moves partitions from the overflow until the FIFO is full again.
-func (r *Ring) refillLocked() {
+func (r *ReadySet) refillLocked() {
 	for r.overflow != nil && r.fifo.len < maxReady {
 		o := r.overflow
 		next := o.order[0]
@@ -78,7 +78,7 @@ func (r *Ring) refillLocked() {
 }
 
 // restoreLocked takes a partition out of the overflow and puts it at the end of the FIFO.
-func (r *Ring) restoreLocked(queue string, partition int64) *entry {
+func (r *ReadySet) restoreLocked(queue string, partition int64) *entry {
 	o := r.overflow
 	e, _ := r.entryLocked(queue, partition)
 	e.last, o.last[partition] = o.last[partition], removed
@@ -91,7 +91,7 @@ func (r *Ring) restoreLocked(queue string, partition int64) *entry {
 }
 
 // pinnedLocked returns the entry of a partition that a poll asks for by name, or nil.
-func (r *Ring) pinnedLocked(partition int64) *entry {
+func (r *ReadySet) pinnedLocked(partition int64) *entry {
 	if r.overflow.raise(partition, -1) {
 		return r.restoreLocked(r.queue.key.queue, partition)
 	}
@@ -99,7 +99,7 @@ func (r *Ring) pinnedLocked(partition int64) *entry {
 }
 
 // readyCountLocked returns the number of ready partitions.
-func (r *Ring) readyCountLocked() int {
+func (r *ReadySet) readyCountLocked() int {
 	if r.overflow == nil {
 		return r.fifo.len
 	}

@@ -35,7 +35,7 @@ func bubble(t *testing.T, f func(t *testing.T, reg *Registry)) {
 
 // poll waits in the background and reports how its wait ended and what it was given.
 type poll struct {
-	ticket *Ticket
+	waiter *Waiter
 	done   chan struct{}
 	wake   Wake
 	ids    []int64
@@ -52,13 +52,13 @@ func (p *poll) over() bool {
 }
 
 func start(reg *Registry, k Key, pin Pin, timeout time.Duration, gone <-chan struct{}) *poll {
-	p := &poll{ticket: reg.Join(k, pin), done: make(chan struct{})}
+	p := &poll{waiter: reg.Join(k, pin), done: make(chan struct{})}
 	until := time.Now().Add(timeout)
 	go func() {
 		defer close(p.done)
-		p.wake = p.ticket.Wait(until, gone)
+		p.wake = p.waiter.Wait(until, gone)
 		p.ended = time.Now()
-		p.ids = p.ticket.Take(1)
+		p.ids = p.waiter.Reserve(1)
 	}()
 	synctest.Wait()
 	return p
@@ -79,26 +79,26 @@ func TestAPushBetweenClaimAndWaitIsNotMissed(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		defer tk.Leave()
-		if ids := tk.Take(1); ids != nil {
+		if ids := tk.Reserve(1); ids != nil {
 			t.Fatalf("took %v from an empty ready set", ids)
 		}
-		reg.Mark(tenant, "orders", 7, 0, 0) // before the wait
+		reg.Notify(tenant, "orders", 7, 0, 0) // before the wait
 		if w := tk.Wait(time.Now().Add(time.Hour), nil); w != Ready {
 			t.Fatalf("woken by %v, want Ready", w)
 		}
-		ids := tk.Take(1)
+		ids := tk.Reserve(1)
 		if len(ids) != 1 || ids[0] != 7 {
 			t.Fatalf("took %v, want [7]", ids)
 		}
 		// A notification during the claim, of messages that the claim did not see, makes the partition ready again.
-		reg.Mark(tenant, "orders", 7, 3, 0)
+		reg.Notify(tenant, "orders", 7, 3, 0)
 		tk.Report([]Outcome{{Kind: Empty, Last: 0}})
-		if ids := tk.Take(1); len(ids) != 1 {
+		if ids := tk.Reserve(1); len(ids) != 1 {
 			t.Error("the mark during the claim is lost")
 		}
 		tk.Report([]Outcome{{Kind: Acked, Last: 3, Through: 3}})
-		reg.Mark(tenant, "orders", 7, 3, 0) // a late notification of the same offset
-		if ids := tk.Take(1); ids != nil {
+		reg.Notify(tenant, "orders", 7, 3, 0) // a late notification of the same offset
+		if ids := tk.Reserve(1); ids != nil {
 			t.Errorf("took %v for an offset that was consumed", ids)
 		}
 	})
@@ -111,7 +111,7 @@ func TestReadyPartitionsWakeAsManyWaitersInOrder(t *testing.T) {
 			polls = append(polls, start(reg, key, Pin{}, time.Hour, nil))
 		}
 		for id := int64(1); id <= 3; id++ {
-			reg.Mark(tenant, "orders", id, 0, 0)
+			reg.Notify(tenant, "orders", id, 0, 0)
 		}
 		synctest.Wait()
 		for i, p := range polls {
@@ -122,7 +122,7 @@ func TestReadyPartitionsWakeAsManyWaitersInOrder(t *testing.T) {
 		for i := range 3 {
 			want(t, polls[i], Ready, int64(i+1))
 		}
-		reg.Mark(tenant, "orders", 4, 0, 0)
+		reg.Notify(tenant, "orders", 4, 0, 0)
 		want(t, polls[3], Ready, 4)
 		if n := reg.Wakes(); n != 4 {
 			t.Errorf("%d wakes, want 4", n)
@@ -130,7 +130,7 @@ func TestReadyPartitionsWakeAsManyWaitersInOrder(t *testing.T) {
 		reg.Drain()
 		want(t, polls[4], Drained)
 		for _, p := range polls {
-			p.ticket.Leave()
+			p.waiter.Leave()
 		}
 	})
 }
@@ -140,7 +140,7 @@ func TestEveryGroupIsWoken(t *testing.T) {
 		a := start(reg, Key{tenant, "orders", "a"}, Pin{}, time.Hour, nil)
 		b := start(reg, Key{tenant, "orders", "b"}, Pin{}, time.Hour, nil)
 		foreign := start(reg, Key{uuid.New(), "orders", "a"}, Pin{}, time.Minute, nil)
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		want(t, a, Ready, 1)
 		want(t, b, Ready, 1)
 		time.Sleep(time.Minute)
@@ -162,7 +162,7 @@ func TestDeadlineEndsAPollOnTime(t *testing.T) {
 		if d := late.ended.Sub(begin); d != 9*time.Second {
 			t.Errorf("ended after %v, want 9s", d)
 		}
-		if w := late.ticket.Wait(time.Now(), nil); w != Deadline {
+		if w := late.waiter.Wait(time.Now(), nil); w != Deadline {
 			t.Errorf("a wait without time: %v, want Deadline", w)
 		}
 	})
@@ -182,25 +182,25 @@ func TestLeavingWaiterPassesOnItsPartition(t *testing.T) {
 			t.Fatalf("woken by %v, want Gone", w)
 		}
 		first.Leave()
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		want(t, second, Ready, 1)
-		second.ticket.Leave() // with the partition reserved
+		second.waiter.Leave() // with the partition reserved
 		third := start(reg, key, Pin{}, time.Hour, nil)
 		want(t, third, Ready, 1)
-		third.ticket.Leave()
+		third.waiter.Leave()
 	})
 }
 
 func TestALeaseThatExpiresWakes(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
-		reg.Mark(tenant, "orders", 1, 4, 0)
-		tk.Take(1)
+		reg.Notify(tenant, "orders", 1, 4, 0)
+		tk.Reserve(1)
 		tk.Report([]Outcome{{Kind: Leased, Until: time.Now().Add(30 * time.Second), Last: 4, Through: 4}})
 		tk.Leave()
 		begin := time.Now()
 		p := start(reg, key, Pin{}, time.Hour, nil)
-		reg.Mark(tenant, "orders", 1, 9, 0) // more behind a lease wakes nobody
+		reg.Notify(tenant, "orders", 1, 9, 0) // more behind a lease wakes nobody
 		synctest.Wait()
 		if p.over() {
 			t.Fatal("woken by a mark behind a live lease")
@@ -211,7 +211,7 @@ func TestALeaseThatExpiresWakes(t *testing.T) {
 		if d := p.ended.Sub(begin); d != 40*time.Second {
 			t.Errorf("woken after %v, want when the extended lease ends", d)
 		}
-		p.ticket.Leave()
+		p.waiter.Leave()
 	})
 }
 
@@ -226,8 +226,8 @@ func TestAReleasedLeaseWakesOnlyWhenMoreIsPending(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, reg *Registry) {
 				tk := reg.Join(key, Pin{})
-				reg.Mark(tenant, "orders", 1, 4, 0)
-				tk.Take(1)
+				reg.Notify(tenant, "orders", 1, 4, 0)
+				tk.Reserve(1)
 				tk.Report([]Outcome{{Kind: Leased, Until: time.Now().Add(time.Hour), Last: 4, Through: 4}})
 				tk.Leave()
 				p := start(reg, key, Pin{}, time.Minute, nil)
@@ -237,7 +237,7 @@ func TestAReleasedLeaseWakesOnlyWhenMoreIsPending(t *testing.T) {
 					t.Errorf("woken: %v, want %v", p.over(), c.woken)
 				}
 				time.Sleep(2 * time.Minute)
-				p.ticket.Leave()
+				p.waiter.Leave()
 			})
 		})
 	}
@@ -246,8 +246,8 @@ func TestAReleasedLeaseWakesOnlyWhenMoreIsPending(t *testing.T) {
 func TestDelayedMessagesWakeWhenTheyBecomeVisible(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
-		reg.Mark(tenant, "orders", 1, 0, 0)
-		tk.Take(1)
+		reg.Notify(tenant, "orders", 1, 0, 0)
+		tk.Reserve(1)
 		begin := time.Now()
 		tk.Report([]Outcome{{Kind: Empty, Last: 0, Until: begin.Add(5 * time.Second)}})
 		tk.Leave()
@@ -257,7 +257,7 @@ func TestDelayedMessagesWakeWhenTheyBecomeVisible(t *testing.T) {
 		if d := p.ended.Sub(begin); d != 5*time.Second {
 			t.Errorf("woken after %v, want 5s", d)
 		}
-		p.ticket.Leave()
+		p.waiter.Leave()
 	})
 }
 
@@ -276,20 +276,20 @@ func TestFullWindowBufferEndsTheDelay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, reg *Registry) {
 				tk := reg.Join(key, Pin{})
-				reg.Mark(tenant, "orders", 1, c.seen, 0)
-				tk.Take(1)
-				reg.Mark(tenant, "orders", 1, c.meanwhile, 0)
+				reg.Notify(tenant, "orders", 1, c.seen, 0)
+				tk.Reserve(1)
+				reg.Notify(tenant, "orders", 1, c.meanwhile, 0)
 				tk.Report([]Outcome{{Kind: Empty, Last: c.seen, Through: 4, Full: c.full, Until: time.Now().Add(time.Minute)}})
 				tk.Leave()
 				p := start(reg, key, Pin{}, time.Hour, nil)
-				reg.Mark(tenant, "orders", 1, c.later, 0)
+				reg.Notify(tenant, "orders", 1, c.later, 0)
 				synctest.Wait()
 				if p.over() != c.woken {
 					t.Errorf("woken: %v, want %v", p.over(), c.woken)
 				}
 				time.Sleep(2 * time.Minute)
 				want(t, p, Ready, 1) // its time has come in any case
-				p.ticket.Leave()
+				p.waiter.Leave()
 			})
 		})
 	}
@@ -299,10 +299,10 @@ func TestAClockThatIsAheadDoesNotSpin(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		defer tk.Leave()
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		begin := time.Now()
 		for range 10 {
-			if tk.Wait(begin.Add(time.Hour), nil) != Ready || len(tk.Take(1)) != 1 {
+			if tk.Wait(begin.Add(time.Hour), nil) != Ready || len(tk.Reserve(1)) != 1 {
 				t.Fatal("not handed the partition")
 			}
 			tk.Report([]Outcome{{Kind: Foreign, Until: time.Now().Add(-time.Second)}})
@@ -316,35 +316,35 @@ func TestAClockThatIsAheadDoesNotSpin(t *testing.T) {
 func TestPinnedPollsWaitForTheirPartitionAlone(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		look := func(id int64) *poll {
-			p := &poll{ticket: reg.Join(key, Pin{Name: "p"}), done: make(chan struct{})}
-			if err := p.ticket.Lookup(func() (int64, error) { return id, nil }); err != nil {
+			p := &poll{waiter: reg.Join(key, Pin{Name: "p"}), done: make(chan struct{})}
+			if err := p.waiter.Lookup(func() (int64, error) { return id, nil }); err != nil {
 				t.Fatal(err)
 			}
 			go func() {
 				defer close(p.done)
-				p.wake = p.ticket.Wait(time.Now().Add(time.Hour), nil)
-				p.ids = p.ticket.Take(1)
+				p.wake = p.waiter.Wait(time.Now().Add(time.Hour), nil)
+				p.ids = p.waiter.Reserve(1)
 			}()
 			synctest.Wait()
 			return p
 		}
 		two := look(2)
 		any := start(reg, key, Pin{}, time.Hour, nil)
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		want(t, any, Ready, 1)
 		if two.over() {
 			t.Fatal("a pinned poll was woken by another partition")
 		}
-		reg.Mark(tenant, "orders", 2, 0, 0)
+		reg.Notify(tenant, "orders", 2, 0, 0)
 		want(t, two, Ready, 2)
-		two.ticket.Leave()
-		any.ticket.Leave()
+		two.waiter.Leave()
+		any.waiter.Leave()
 	})
 }
 
 func TestNewPartitionWakesPollsPinnedToItsName(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
-		wait := func(during func()) (*Ticket, chan Wake) {
+		wait := func(during func()) (*Waiter, chan Wake) {
 			tk := reg.Join(key, Pin{Name: "p"})
 			if err := tk.Lookup(func() (int64, error) { during(); return 0, nil }); err != nil {
 				t.Fatal(err)
@@ -358,7 +358,7 @@ func TestNewPartitionWakesPollsPinnedToItsName(t *testing.T) {
 		if len(woken) != 0 {
 			t.Fatal("woken although nothing appeared")
 		}
-		reg.Mark(tenant, "orders", 5, 0, 0)
+		reg.Notify(tenant, "orders", 5, 0, 0)
 		if s := reg.Strangers(); len(s) != 1 || len(s[0].Partitions) != 1 || s[0].Partitions[0] != "p" {
 			t.Fatalf("strangers: %+v", s)
 		}
@@ -385,36 +385,36 @@ func TestNotificationsDuringTheFirstScanAreKept(t *testing.T) {
 		scans := 0
 		scan := func() ([]Pending, error) {
 			scans++
-			reg.Mark(tenant, "orders", 1, 0, 0)
+			reg.Notify(tenant, "orders", 1, 0, 0)
 			return []Pending{
 				{Partition: 2, Last: 3, Committed: -1},
 				{Partition: 3, Last: 3, Committed: 1, LeasedUntil: time.Now().Add(time.Minute)},
 				{Partition: 4, Last: 3, Committed: 1, VisibleAt: time.Now().Add(2 * time.Minute)},
 			}, nil
 		}
-		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return nil, fmt.Errorf("unavailable") }); err == nil {
+		if err := tk.ReadySet().Prepare(1, func() ([]Pending, error) { return nil, fmt.Errorf("unavailable") }); err == nil {
 			t.Fatal("a failed scan is reported as done")
 		}
 		for range 2 {
-			if err := tk.Ring().Prepare(1, scan); err != nil {
+			if err := tk.ReadySet().Prepare(1, scan); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if scans != 1 {
 			t.Errorf("%d scans, want 1", scans)
 		}
-		if ids := tk.Take(9); fmt.Sprint(ids) != "[1 2]" {
+		if ids := tk.Reserve(9); fmt.Sprint(ids) != "[1 2]" {
 			t.Errorf("took %v, want [1 2]", ids)
 		}
 		time.Sleep(3 * time.Minute)
-		if ids := tk.Take(9); fmt.Sprint(ids) != "[1 2 3 4]" {
+		if ids := tk.Reserve(9); fmt.Sprint(ids) != "[1 2 3 4]" {
 			t.Errorf("took %v, want [1 2 3 4]", ids)
 		}
 		// A new incarnation invalidates the old one's partitions, even reserved ones.
-		if err := tk.Ring().Prepare(2, func() ([]Pending, error) { return []Pending{{Partition: 9}}, nil }); err != nil {
+		if err := tk.ReadySet().Prepare(2, func() ([]Pending, error) { return []Pending{{Partition: 9}}, nil }); err != nil {
 			t.Fatal(err)
 		}
-		if ids := tk.Take(9); fmt.Sprint(ids) != "[9]" {
+		if ids := tk.Reserve(9); fmt.Sprint(ids) != "[9]" {
 			t.Errorf("took %v, want [9]", ids)
 		}
 	})
@@ -425,10 +425,10 @@ func TestHoldWaitsForAFullBatch(t *testing.T) {
 		tk := reg.Join(key, Pin{})
 		defer tk.Leave()
 		scan := []Pending{{Partition: 1, Last: 1, Committed: -1}}
-		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return scan, nil }); err != nil {
+		if err := tk.ReadySet().Prepare(1, func() ([]Pending, error) { return scan, nil }); err != nil {
 			t.Fatal(err)
 		}
-		tk.Take(2)
+		tk.Reserve(2)
 		begin := time.Now()
 		woken := make(chan Wake, 1)
 		hold := func(until time.Duration) {
@@ -436,7 +436,7 @@ func TestHoldWaitsForAFullBatch(t *testing.T) {
 			synctest.Wait()
 		}
 		hold(5 * time.Second)
-		reg.Mark(tenant, "orders", 1, 7, 0)
+		reg.Notify(tenant, "orders", 1, 7, 0)
 		synctest.Wait()
 		if len(woken) != 0 {
 			t.Fatal("woken with 8 of 10 messages")
@@ -445,7 +445,7 @@ func TestHoldWaitsForAFullBatch(t *testing.T) {
 			t.Errorf("woken by %v after %v, want Deadline after 5s", w, time.Since(begin))
 		}
 		hold(time.Hour)
-		reg.Mark(tenant, "orders", 1, 9, 0)
+		reg.Notify(tenant, "orders", 1, 9, 0)
 		if w := <-woken; w != Ready || time.Since(begin) != 5*time.Second {
 			t.Errorf("woken by %v after %v, want Ready at once", w, time.Since(begin))
 		}
@@ -457,9 +457,9 @@ func TestLeasesAreProbedAndUpdated(t *testing.T) {
 		tk := reg.Join(key, Pin{})
 		hour := time.Now().Add(time.Hour)
 		for id := int64(1); id <= 3; id++ {
-			reg.Mark(tenant, "orders", id, 0, 0)
+			reg.Notify(tenant, "orders", id, 0, 0)
 		}
-		tk.Take(3)
+		tk.Reserve(3)
 		tk.Report([]Outcome{{Kind: Foreign, Until: hour}, {Kind: Foreign, Until: hour}, {Kind: Leased, Until: hour}})
 		if s := reg.Suspects(10); len(s) != 2 {
 			t.Fatalf("%d suspects, want the 2 foreign leases: a fresh one of our own is believed", len(s))
@@ -487,7 +487,7 @@ func TestLeasesAreProbedAndUpdated(t *testing.T) {
 		if s := reg.Suspects(10); len(s) != 1 || s[0].Partition != 3 {
 			t.Errorf("suspects left: %+v, want partition 3", s)
 		}
-		p.ticket.Leave()
+		p.waiter.Leave()
 		tk.Leave()
 		time.Sleep(2 * activeFor)
 		if s := reg.Suspects(10); s != nil {
@@ -499,10 +499,10 @@ func TestLeasesAreProbedAndUpdated(t *testing.T) {
 func TestIdleReadySetsAreDropped(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
-		reg.Mark(tenant, "orders", 1, 0, 0)
+		reg.Notify(tenant, "orders", 1, 0, 0)
 		time.Sleep(time.Hour)
 		reg.Sweep(time.Now().Add(-time.Minute))
-		if ids := tk.Take(1); len(ids) != 1 {
+		if ids := tk.Reserve(1); len(ids) != 1 {
 			t.Fatal("a ready set with a waiter was emptied")
 		}
 		tk.Leave()
@@ -533,14 +533,14 @@ func TestTooManyPolls(t *testing.T) {
 func TestRestAcceptsNoPartition(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
-		reg.Mark(tenant, "orders", 1, 0, 0)
-		tk.Take(1)
+		reg.Notify(tenant, "orders", 1, 0, 0)
+		tk.Reserve(1)
 		tk.Return(time.Second)
 		begin := time.Now()
 		if w := tk.Rest(time.Second/2, begin.Add(time.Hour), nil); w != Deadline || time.Since(begin) != time.Second/2 {
 			t.Errorf("rested %v, %v", time.Since(begin), w)
 		}
-		if ids := tk.Take(1); ids != nil {
+		if ids := tk.Reserve(1); ids != nil {
 			t.Errorf("took %v during the pause", ids)
 		}
 		if w := tk.Wait(begin.Add(time.Hour), nil); w != Ready || time.Since(begin) != time.Second {
@@ -582,7 +582,7 @@ func TestNoWakeIsLost(t *testing.T) {
 					timer := time.AfterFunc(time.Duration(random.IntN(20_000))*time.Microsecond, func() { close(gone) })
 					switch tk.Wait(time.Now().Add(time.Duration(random.IntN(40_000))*time.Microsecond), gone) {
 					case Ready:
-						ids := tk.Take(1 + random.IntN(3))
+						ids := tk.Reserve(1 + random.IntN(3))
 						if random.IntN(4) == 0 {
 							break // gone before the claim
 						}
@@ -604,7 +604,7 @@ func TestNoWakeIsLost(t *testing.T) {
 		for range pushes {
 			id := random.Int64N(partitions)
 			at := last[id].Add(1)
-			reg.Mark(tenant, "orders", id, at, 0)
+			reg.Notify(tenant, "orders", id, at, 0)
 			time.Sleep(time.Duration(random.IntN(2_000)) * time.Microsecond)
 		}
 		time.Sleep(time.Minute)

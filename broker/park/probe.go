@@ -40,7 +40,7 @@ func (set *probeSet) each(f func(*queueState)) {
 		b.mu.Lock()
 		f(b)
 		keep := b.unknownPartition
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			keep = keep || r.leased.len > 0
 		}
 		b.setProbedLocked(keep)

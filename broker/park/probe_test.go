@@ -23,7 +23,7 @@ func TestProbesVisitOnlyQueuesWithLeases(t *testing.T) {
 		waiter := reg.Join(key, Pin{})
 		for last := range int64(2) {
 			expect(0)
-			waiter.Ring().Seed(Pending{Partition: 1, Last: last, Committed: last - 1, LeasedUntil: time.Now().Add(time.Minute)})
+			waiter.ReadySet().Seed(Pending{Partition: 1, Last: last, Committed: last - 1, LeasedUntil: time.Now().Add(time.Minute)})
 			expect(1)
 			expect(1)
 			reg.Release(key, 1, last, last)
@@ -37,7 +37,7 @@ func TestAProbeFromBeforeAReloadIsIgnored(t *testing.T) {
 		p := reg.Join(key, Pin{})
 		load := func() {
 			leased := []Pending{{Partition: 1, Last: 1, LeasedUntil: time.Now().Add(time.Second)}}
-			if err := p.Ring().Prepare(1, func() ([]Pending, error) { return leased, nil }); err != nil {
+			if err := p.ReadySet().Prepare(1, func() ([]Pending, error) { return leased, nil }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -55,7 +55,7 @@ func TestAProbeFromBeforeAReloadIsIgnored(t *testing.T) {
 func TestTenantsShareTheProbesOfARound(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		lease := func(k Key, partition int64) {
-			reg.Join(k, Pin{}).Ring().Seed(Pending{Partition: partition, Last: 1, LeasedUntil: time.Now().Add(time.Minute)})
+			reg.Join(k, Pin{}).ReadySet().Seed(Pending{Partition: partition, Last: 1, LeasedUntil: time.Now().Add(time.Minute)})
 		}
 		for partition := range int64(100) {
 			lease(key, partition+2)

@@ -32,7 +32,7 @@ type queueState struct {
 	key      queueKey
 
 	mu               sync.Mutex // guards the fields below, and the ready sets with their entries and waiters
-	rings            small.Map[string, *Ring]
+	readySets        small.Map[string, *ReadySet]
 	watched          map[int64]map[*Watch]struct{} // by partition; 0 means any partition
 	bursts           []burst                       // oldest first
 	partitionVersion uint64                        // incremented whenever a partition appears
@@ -59,14 +59,14 @@ type Registry struct {
 // most ends with Full.
 func New(maxWaiting int) *Registry {
 	return &Registry{
-		waits:  waitLimit{max: int64(maxWaiting), displaceable: fair.NewMap[uuid.UUID, waiter, struct{}](fair.NoLimit, 0)},
+		waits:  waitLimit{max: int64(maxWaiting), displaceable: fair.NewMap[uuid.UUID, waiting, struct{}](fair.NoLimit, 0)},
 		queues: map[queueKey]*queueState{}, scopesOf: map[queueKey][]queueKey{},
 		probes: probeSet{queues: map[*queueState]struct{}{}},
 	}
 }
 
 // Join registers a waiter in a ready set, and creates the set if necessary. pin restricts the waiter to one partition.
-func (reg *Registry) Join(k Key, pin Pin) *Ticket {
+func (reg *Registry) Join(k Key, pin Pin) *Waiter {
 	for {
 		b := reg.findOrCreate(queueKey{k.Tenant, k.Queue})
 		b.mu.Lock()
@@ -74,18 +74,18 @@ func (reg *Registry) Join(k Key, pin Pin) *Ticket {
 			b.mu.Unlock()
 			continue
 		}
-		r := b.rings.At(k.Group)
+		r := b.readySets.At(k.Group)
 		if r == nil {
-			r = newRing(b, k.Group)
-			b.rings.Put(k.Group, r)
+			r = newReadySet(b, k.Group)
+			b.readySets.Put(k.Group, r)
 		}
-		r.tickets++
+		r.joined++
 		r.used = time.Now()
 		b.mu.Unlock()
-		t := &Ticket{ring: r, pin: pin}
-		t.alarm = alarm{index: -1, owner: t}
-		t.link.value = t
-		return t
+		w := &Waiter{readySet: r, pin: pin}
+		w.alarm = alarm{index: -1, owner: w}
+		w.link.value = w
+		return w
 	}
 }
 
@@ -109,22 +109,22 @@ func (reg *Registry) find(k queueKey) *queueState {
 	return reg.queues[k]
 }
 
-// Mark notifies every ready set of the queue that the partition has messages up to offset last. count is the number of
+// Notify tells every ready set of the queue that the partition has messages up to offset last. count is the number of
 // new messages, or 0 if unknown.
-func (reg *Registry) Mark(tenant uuid.UUID, queue string, partition, last, count int64) {
-	reg.MarkAll([]Push{{tenant, queue, partition, last, count}})
+func (reg *Registry) Notify(tenant uuid.UUID, queue string, partition, last, count int64) {
+	reg.NotifyAll([]Push{{tenant, queue, partition, last, count}})
 }
 
-// Push has the arguments of Mark.
+// Push has the arguments of Notify.
 type Push struct {
 	Tenant                 uuid.UUID
 	Queue                  string
 	Partition, Last, Count int64
 }
 
-// MarkAll is Mark for the pushes of one commit, which it reorders. A queue's partitions become ready together, so that they
+// NotifyAll is Notify for the pushes of one commit, which it reorders. A queue's partitions become ready together, so that they
 // are divided among all waiting polls.
-func (reg *Registry) MarkAll(pushes []Push) {
+func (reg *Registry) NotifyAll(pushes []Push) {
 	byQueue := func(a, b Push) int {
 		return cmp.Or(bytes.Compare(a.Tenant[:], b.Tenant[:]), cmp.Compare(a.Queue, b.Queue))
 	}
@@ -136,7 +136,7 @@ func (reg *Registry) MarkAll(pushes []Push) {
 		}
 		reg.withQueueAndScopes(queueKey{pushes[0].Tenant, pushes[0].Queue}, func(b *queueState) {
 			for _, p := range pushes[:n] {
-				for _, r := range b.rings.All() {
+				for _, r := range b.readySets.All() {
 					r.notifyLocked(p.Queue, p.Partition, p.Last, p.Count)
 				}
 				b.wakeWatchesLocked(p.Partition)
@@ -155,7 +155,7 @@ func (reg *Registry) Release(k Key, partition, committed, last int64) {
 // ReleaseAfter is Release for a partition that the group must not read again before wait has passed. The delay applies
 // only if the ready set has the partition as leased. Otherwise its state may be newer, and the next claim decides.
 func (reg *Registry) ReleaseAfter(k Key, partition, committed, last int64, wait time.Duration) {
-	reg.withRings(k, func(r *Ring) {
+	reg.withReadySets(k, func(r *ReadySet) {
 		if r.overflow.raise(partition, last) {
 			return
 		}
@@ -181,30 +181,30 @@ func (reg *Registry) ReleaseAfter(k Key, partition, committed, last int64, wait 
 
 // Extend reports that this broker's lease on a partition now ends at until, on the local clock.
 func (reg *Registry) Extend(k Key, partition int64, until time.Time) {
-	reg.withRings(k, func(r *Ring) {
+	reg.withReadySets(k, func(r *ReadySet) {
 		if e := r.entries.At(partition); e != nil && e.state == leased && until.After(e.alarm.at) {
 			r.enterUntilLocked(e, leased, until)
 		}
 	})
 }
 
-// withRings calls f for the group's ready set in the queue and in each of the queue's scopes.
-func (reg *Registry) withRings(k Key, f func(*Ring)) {
+// withReadySets calls f for the group's ready set in the queue and in each of the queue's scopes.
+func (reg *Registry) withReadySets(k Key, f func(*ReadySet)) {
 	reg.withQueueAndScopes(queueKey{k.Tenant, k.Queue}, func(b *queueState) {
-		if r := b.rings.At(k.Group); r != nil {
+		if r := b.readySets.At(k.Group); r != nil {
 			f(r)
 		}
 	})
 }
 
-func (reg *Registry) withRing(k Key, f func(*Ring)) {
+func (reg *Registry) withReadySet(k Key, f func(*ReadySet)) {
 	b := reg.find(queueKey{k.Tenant, k.Queue})
 	if b == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r := b.rings.At(k.Group); r != nil {
+	if r := b.readySets.At(k.Group); r != nil {
 		f(r)
 	}
 }
@@ -218,10 +218,10 @@ func (reg *Registry) Named(tenant uuid.UUID, queue, partition string, id int64) 
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.partitionVersion++
-	for _, r := range b.rings.All() {
-		for _, t := range append([]*Ticket(nil), r.pinnedByName[partition]...) {
+	for _, r := range b.readySets.All() {
+		for _, w := range append([]*Waiter(nil), r.pinnedByName[partition]...) {
 			// The poll looks up the partition again, and then waits for it by id.
-			t.wakeLocked(Ready)
+			w.wakeLocked(Ready)
 		}
 	}
 }
@@ -243,7 +243,7 @@ func (reg *Registry) Strangers() []Unnamed {
 		}
 		b.unknownPartition = false
 		u := Unnamed{Tenant: b.key.tenant, Queue: b.key.queue}
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			for name := range r.pinnedByName {
 				u.Partitions = append(u.Partitions, name)
 			}
@@ -281,8 +281,8 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 	now := time.Now()
 	taken, share, cut := map[uuid.UUID]int{}, max(1, limit/max(1, reg.probes.tenants())), false
 	collect := func(b *queueState) {
-		for _, r := range b.rings.All() {
-			if r.tickets == 0 && now.Sub(r.used) > activeFor {
+		for _, r := range b.readySets.All() {
+			if r.joined == 0 && now.Sub(r.used) > activeFor {
 				continue
 			}
 			for range r.leased.len {
@@ -313,7 +313,7 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 
 // Probed reports the database's state of a Suspect. p is nil if nothing is pending.
 func (reg *Registry) Probed(s Suspect, p *Pending) {
-	reg.withRing(s.Key, func(r *Ring) {
+	reg.withReadySet(s.Key, func(r *ReadySet) {
 		e := r.entries.At(s.Partition)
 		if e == nil || e.state != leased || s.resets != r.resets.Load() {
 			return
@@ -342,7 +342,7 @@ func (reg *Registry) Probed(s Suspect, p *Pending) {
 // Forget is ResetGroup for every group of a queue that was deleted or cleared. Its polls register again and keep waiting.
 func (reg *Registry) Forget(tenant uuid.UUID, queue string) {
 	reg.withQueueAndScopes(queueKey{tenant, queue}, func(b *queueState) {
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			r.invalidateLocked()
 		}
 		b.wakeWatchesLocked(0)
@@ -351,12 +351,12 @@ func (reg *Registry) Forget(tenant uuid.UUID, queue string) {
 
 // ResetGroup marks a ready set as stale, after an operator has moved its cursors. Its waiters wake and reload it from the
 // database.
-func (reg *Registry) ResetGroup(k Key) { reg.withRings(k, (*Ring).invalidateLocked) }
+func (reg *Registry) ResetGroup(k Key) { reg.withReadySets(k, (*ReadySet).invalidateLocked) }
 
 // Reset is ResetGroup for every ready set. Call it when changes may have been missed.
 func (reg *Registry) Reset() {
 	reg.each(func(b *queueState) {
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			r.invalidateLocked()
 		}
 		b.wakeWatchesLocked(0)
@@ -366,10 +366,10 @@ func (reg *Registry) Reset() {
 // Sweep drops the ready sets that have been unused since before, and the partitions that have been idle as long.
 func (reg *Registry) Sweep(before time.Time) {
 	reg.each(func(b *queueState) {
-		for group, r := range b.rings.All() {
-			if r.tickets == 0 && r.used.Before(before) {
+		for group, r := range b.readySets.All() {
+			if r.joined == 0 && r.used.Before(before) {
 				r.resetLocked()
-				b.rings.Delete(group)
+				b.readySets.Delete(group)
 				continue
 			}
 			for _, e := range r.entries.All() {
@@ -383,7 +383,7 @@ func (reg *Registry) Sweep(before time.Time) {
 	defer reg.mu.Unlock()
 	for k, b := range reg.queues {
 		b.mu.Lock()
-		if b.rings.Len() == 0 && len(b.watched) == 0 {
+		if b.readySets.Len() == 0 && len(b.watched) == 0 {
 			b.dead = true
 			b.setProbedLocked(false)
 			delete(reg.queues, k)
@@ -396,9 +396,9 @@ func (reg *Registry) Sweep(before time.Time) {
 func (reg *Registry) Drain() {
 	reg.draining.Store(true)
 	reg.each(func(b *queueState) {
-		for _, r := range b.rings.All() {
-			for _, t := range r.parkedLocked() {
-				t.wakeLocked(Drained)
+		for _, r := range b.readySets.All() {
+			for _, w := range r.parkedLocked() {
+				w.wakeLocked(Drained)
 			}
 		}
 		b.wakeWatchesLocked(0)
@@ -408,23 +408,25 @@ func (reg *Registry) Drain() {
 
 // EndWaits ends the current waits of a tenant as Drain does, and wakes its watches.
 func (reg *Registry) EndWaits(tenant uuid.UUID) {
-	reg.eachRingOf(tenant, func(r *Ring) {
-		for _, t := range r.parkedLocked() {
-			t.wakeLocked(Drained)
+	reg.eachReadySetOf(tenant, func(r *ReadySet) {
+		for _, w := range r.parkedLocked() {
+			w.wakeLocked(Drained)
 		}
 	})
 }
 
 // ResetTenant is Reset for one tenant.
-func (reg *Registry) ResetTenant(tenant uuid.UUID) { reg.eachRingOf(tenant, (*Ring).invalidateLocked) }
+func (reg *Registry) ResetTenant(tenant uuid.UUID) {
+	reg.eachReadySetOf(tenant, (*ReadySet).invalidateLocked)
+}
 
-// eachRingOf calls f for each of the tenant's ready sets with its queue's mutex held, and wakes the tenant's watches.
-func (reg *Registry) eachRingOf(tenant uuid.UUID, f func(*Ring)) {
+// eachReadySetOf calls f for each of the tenant's ready sets with its queue's mutex held, and wakes the tenant's watches.
+func (reg *Registry) eachReadySetOf(tenant uuid.UUID, f func(*ReadySet)) {
 	reg.each(func(b *queueState) {
 		if b.key.tenant != tenant {
 			return
 		}
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			f(r)
 		}
 		b.wakeWatchesLocked(0)
@@ -434,8 +436,8 @@ func (reg *Registry) eachRingOf(tenant uuid.UUID, f func(*Ring)) {
 // Close stops the registry's timer. Call Drain first.
 func (reg *Registry) Close() { reg.timers.stop() }
 
-func (r *Ring) parkedLocked() (all []*Ticket) {
-	collect := func(l *list[*Ticket]) {
+func (r *ReadySet) parkedLocked() (all []*Waiter) {
+	collect := func(l *list[*Waiter]) {
 		for n := l.front; n != nil; n = n.next {
 			all = append(all, n.value)
 		}

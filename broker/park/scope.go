@@ -63,7 +63,7 @@ func (reg *Registry) withQueueAndScopes(k queueKey, f func(*queueState)) {
 // Grow loads the queues that have joined a scope, once per generation. It calls scan without the queue's mutex; scan
 // registers the group on those queues and returns their pending partitions. Call Cover first, so that notifications
 // during the scan are kept. Grow does nothing if the ready set needs a Prepare.
-func (r *Ring) Grow(generation int64, scan func() ([]Pending, error)) error {
+func (r *ReadySet) Grow(generation int64, scan func() ([]Pending, error)) error {
 	if r.grown.Load() == generation {
 		return nil
 	}
@@ -82,19 +82,19 @@ func (r *Ring) Grow(generation int64, scan func() ([]Pending, error)) error {
 }
 
 // Grown records which generation of the scope has been loaded. Call it from the scan of Prepare.
-func (r *Ring) Grown(generation int64) { r.grown.Store(generation) }
+func (r *ReadySet) Grown(generation int64) { r.grown.Store(generation) }
 
-// Rings returns the ready sets of a queue or scope, by group.
-func (reg *Registry) Rings(tenant uuid.UUID, name string) map[string]*Ring {
+// ReadySets returns the ready sets of a queue or scope, by group.
+func (reg *Registry) ReadySets(tenant uuid.UUID, name string) map[string]*ReadySet {
 	b := reg.find(queueKey{tenant, name})
 	if b == nil {
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	rings := make(map[string]*Ring, b.rings.Len())
-	for group, r := range b.rings.All() {
-		rings[group] = r
+	readySets := make(map[string]*ReadySet, b.readySets.Len())
+	for group, r := range b.readySets.All() {
+		readySets[group] = r
 	}
-	return rings
+	return readySets
 }

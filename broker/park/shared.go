@@ -16,19 +16,19 @@ import (
 
 // SetShared records that the queue is unordered, with its maxBatch; 0 means that it is ordered. In a scope's ready set, a
 // partition becomes shared with its first report.
-func (r *Ring) SetShared(maxBatch int) { r.maxBatch.Store(int64(maxBatch)) }
+func (r *ReadySet) SetShared(maxBatch int) { r.maxBatch.Store(int64(maxBatch)) }
 
 // shareSize returns the messages of one share, or 0 if the partition is not shared.
-func (e *entry) shareSize() int64 { return max(e.maxBatch, e.ring.maxBatch.Load()) }
+func (e *entry) shareSize() int64 { return max(e.maxBatch, e.readySet.maxBatch.Load()) }
 
 // shareOf is shareSize for a waiter whose batch may be smaller.
-func (t *Ticket) shareOf(e *entry) int64 { return min(e.shareSize(), cmp.Or(t.batch, math.MaxInt64)) }
+func (w *Waiter) shareOf(e *entry) int64 { return min(e.shareSize(), cmp.Or(w.batch, math.MaxInt64)) }
 
 // shareLocked gives the waiter a share, and reports whether messages are left. If not, the entry becomes idle.
-func (t *Ticket) shareLocked(e *entry) (more bool) {
-	t.reserved = append(t.reserved, e)
+func (w *Waiter) shareLocked(e *entry) (more bool) {
+	w.reserved = append(w.reserved, e)
 	e.shares++
-	size := t.shareOf(e)
+	size := w.shareOf(e)
 	e.promised += size
 	if e.known() > size {
 		e.base += size
@@ -40,10 +40,10 @@ func (t *Ticket) shareLocked(e *entry) (more bool) {
 }
 
 // offerSharesLocked gives shares to the oldest waiters, and reports whether that used up the entry.
-func (r *Ring) offerSharesLocked(e *entry) (usedUp bool) {
-	for t := r.oldestWaiterLocked(e.partition); t != nil; t = r.oldestWaiterLocked(e.partition) {
-		more := t.shareLocked(e)
-		if t.wakeLocked(Ready); !more {
+func (r *ReadySet) offerSharesLocked(e *entry) (usedUp bool) {
+	for w := r.oldestWaiterLocked(e.partition); w != nil; w = r.oldestWaiterLocked(e.partition) {
+		more := w.shareLocked(e)
+		if w.wakeLocked(Ready); !more {
 			return true
 		}
 	}
@@ -52,39 +52,39 @@ func (r *Ring) offerSharesLocked(e *entry) (usedUp bool) {
 
 // takeLocked reserves a ready partition, or takes a share of it and moves it to the end of the FIFO. It reports false if the
 // waiter has a share already.
-func (t *Ticket) takeLocked(e *entry) bool {
+func (w *Waiter) takeLocked(e *entry) bool {
 	switch {
 	case e.shareSize() == 0:
-		t.reserveLocked(e)
-	case slices.Contains(t.reserved, e):
+		w.reserveLocked(e)
+	case slices.Contains(w.reserved, e):
 		return false
-	case t.shareLocked(e):
-		t.ring.offerLocked(e, false)
+	case w.shareLocked(e):
+		w.readySet.offerLocked(e, false)
 	}
 	return true
 }
 
 // endSharesLocked ends the waiter's shares, before it reports on its partitions or gives them back.
-func (t *Ticket) endSharesLocked() {
-	t.leaveWokenLocked()
-	for _, e := range t.reserved {
-		if e.owner != t && e.shares > 0 {
+func (w *Waiter) endSharesLocked() {
+	w.leaveWokenLocked()
+	for _, e := range w.reserved {
+		if e.owner != w && e.shares > 0 {
 			e.shares--
-			e.promised = min(max(e.promised-t.shareOf(e), 0), int64(e.shares)*e.shareSize()) // maxBatch may have changed
+			e.promised = min(max(e.promised-w.shareOf(e), 0), int64(e.shares)*e.shareSize()) // maxBatch may have changed
 		}
 	}
 }
 
 // giveBackLocked makes a partition that no claim has tried the first to be taken again.
-func (t *Ticket) giveBackLocked(e *entry) {
+func (w *Waiter) giveBackLocked(e *entry) {
 	if e.base != unknown {
-		e.base -= t.shareOf(e)
+		e.base -= w.shareOf(e)
 	}
-	t.ring.offerLocked(e, true)
+	w.readySet.offerLocked(e, true)
 }
 
 // freeSharedLocked records that a shared partition has at least one message to claim.
-func (r *Ring) freeSharedLocked(e *entry, last int64) {
+func (r *ReadySet) freeSharedLocked(e *entry, last int64) {
 	e.last = max(e.last, last)
 	if e.base = min(e.base, e.last-1); e.state != ready && e.state != reserved {
 		r.offerLocked(e, false)
@@ -93,11 +93,11 @@ func (r *Ring) freeSharedLocked(e *entry, last int64) {
 
 // reportSharedLocked applies an Outcome of the kind Shared. An entry with running jobs counts as leased, so that it is probed
 // while somebody waits: another broker may end those leases.
-func (t *Ticket) reportSharedLocked(e *entry, o Outcome, soonest time.Time) {
-	r := t.ring
+func (w *Waiter) reportSharedLocked(e *entry, o Outcome, soonest time.Time) {
+	r := w.readySet
 	e.maxBatch, e.segment = int64(o.MaxBatch), cmp.Or(o.Segment, e.segment)
 	left := max(o.Left-e.promised, 0)
-	if expected := e.known() + max(o.Last-e.last, 0); t.divided && e.shares > 0 && left > expected {
+	if expected := e.known() + max(o.Last-e.last, 0); w.divided && e.shares > 0 && left > expected {
 		// A later claim may have reported first. Counting its jobs again would offer those of the polls that have yet to claim.
 		left, e.recount = expected, true
 	} else if e.recount && e.shares == 0 {
@@ -128,7 +128,7 @@ func (t *Ticket) reportSharedLocked(e *entry, o Outcome, soonest time.Time) {
 }
 
 // waitSharedLocked puts a shared entry in the state s until a time or a new message.
-func (r *Ring) waitSharedLocked(e *entry, s state, until time.Time) {
+func (r *ReadySet) waitSharedLocked(e *entry, s state, until time.Time) {
 	r.enterUntilLocked(e, s, until)
 	e.full = 1
 }
@@ -138,7 +138,7 @@ func (e *entry) awaitsNewJob() bool { return e.shareSize() > 0 && e.full == 1 &&
 
 // JobsFinished reports that a statement sent after the given time found all of the group's jobs in a shared partition finished.
 func (reg *Registry) JobsFinished(k Key, partition int64, after time.Time) {
-	reg.withRings(k, func(r *Ring) {
+	reg.withReadySets(k, func(r *ReadySet) {
 		if e := r.entries.At(partition); e != nil {
 			r.dropAlarmLocked(e, after)
 		}
@@ -147,7 +147,7 @@ func (reg *Registry) JobsFinished(k Key, partition int64, after time.Time) {
 
 // dropAlarmLocked makes a shared entry idle whose jobs were all finished after the given time, and reports whether it did. An alarm
 // that was set since then stays, because it may belong to a newer job.
-func (r *Ring) dropAlarmLocked(e *entry, after time.Time) bool {
+func (r *ReadySet) dropAlarmLocked(e *entry, after time.Time) bool {
 	outdated := e.awaitsNewJob() && e.touched.Before(after)
 	if outdated {
 		r.idleOrOfferLocked(e, e.last)

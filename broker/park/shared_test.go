@@ -23,10 +23,10 @@ func TestOnlyTheAlarmOfAFinishedJobIsDropped(t *testing.T) {
 				bubble(t, func(t *testing.T, reg *Registry) {
 					worker := reg.Join(key, Pin{})
 					defer worker.Leave()
-					worker.Ring().SetShared(1)
+					worker.ReadySet().SetShared(1)
 					run := func(offset int64) {
-						reg.Mark(tenant, key.Queue, 7, offset, 1)
-						worker.Take(1)
+						reg.Notify(tenant, key.Queue, 7, offset, 1)
+						worker.Reserve(1)
 						worker.Report([]Outcome{{Kind: Shared, Last: offset, MaxBatch: 1, Running: true, Until: time.Now().Add(time.Minute)}})
 					}
 					run(0)

@@ -21,7 +21,7 @@ func TestResetReachesEveryWaiter(t *testing.T) {
 		}
 		tk := reg.Join(key, Pin{})
 		defer tk.Leave()
-		if err := tk.Ring().Prepare(1, scan); err != nil {
+		if err := tk.ReadySet().Prepare(1, scan); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -31,7 +31,7 @@ func TestResetReachesEveryWaiter(t *testing.T) {
 			if !p.over() || p.wake != Ready {
 				t.Errorf("poll %d: over %v, woken by %v", i, p.over(), p.wake)
 			}
-			p.ticket.Leave()
+			p.waiter.Leave()
 		}
 		if other.over() {
 			t.Error("a poll of another group was woken")
@@ -42,7 +42,7 @@ func TestResetReachesEveryWaiter(t *testing.T) {
 		}
 		// A failed scan leaves the ready set stale.
 		unavailable := errors.New("unavailable")
-		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return nil, unavailable }); !errors.Is(err, unavailable) {
+		if err := tk.ReadySet().Prepare(1, func() ([]Pending, error) { return nil, unavailable }); !errors.Is(err, unavailable) {
 			t.Error(err)
 		}
 		if w := tk.Wait(time.Now().Add(time.Minute), nil); w != Ready {
@@ -50,7 +50,7 @@ func TestResetReachesEveryWaiter(t *testing.T) {
 		}
 		// While the database is being read.
 		resets := 0
-		if err := tk.Ring().Prepare(1, func() ([]Pending, error) {
+		if err := tk.ReadySet().Prepare(1, func() ([]Pending, error) {
 			if resets++; resets == 1 {
 				reg.ResetGroup(key)
 				return []Pending{{Partition: 1, Last: 1, Committed: -1}}, nil
@@ -59,7 +59,7 @@ func TestResetReachesEveryWaiter(t *testing.T) {
 		}); err != nil || resets != 2 {
 			t.Errorf("%d looks, want 2 (%v)", resets, err)
 		}
-		if ids := tk.Take(9); fmt.Sprint(ids) != "[2]" {
+		if ids := tk.Reserve(9); fmt.Sprint(ids) != "[2]" {
 			t.Errorf("took %v, want what the second look found", ids)
 		}
 		// The queue as a whole.
@@ -68,8 +68,8 @@ func TestResetReachesEveryWaiter(t *testing.T) {
 		if !other.over() {
 			t.Error("a poll of a deleted queue was not woken to register anew")
 		}
-		other.ticket.Leave()
-		if err := tk.Ring().Prepare(1, scan); err != nil || scans != 2 {
+		other.waiter.Leave()
+		if err := tk.ReadySet().Prepare(1, scan); err != nil || scans != 2 {
 			t.Errorf("%d scans, want 2 (%v)", scans, err)
 		}
 		if w := tk.Wait(time.Now().Add(time.Second), nil); w != Deadline {

@@ -6,7 +6,7 @@ import "github.com/google/uuid"
 func (reg *Registry) Parked(each func(tenant uuid.UUID, queue string, polls int)) {
 	reg.each(func(b *queueState) {
 		polls := 0
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			polls += r.waiters.len + r.holders.len
 			for _, l := range r.pinned {
 				polls += l.len
@@ -24,12 +24,12 @@ func (reg *Registry) Parked(each func(tenant uuid.UUID, queue string, polls int)
 // WakeResting ends every Rest with Ready. Call it when the reason for pausing has ended.
 func (reg *Registry) WakeResting() {
 	reg.each(func(b *queueState) {
-		for _, r := range b.rings.All() {
+		for _, r := range b.readySets.All() {
 			for n := r.holders.front; n != nil; {
-				t := n.value
+				w := n.value
 				n = n.next // waking removes it from the list
-				if t.width == 0 {
-					t.wakeLocked(Ready)
+				if w.width == 0 {
+					w.wakeLocked(Ready)
 				}
 			}
 		}

@@ -13,16 +13,16 @@ func TestParkedCountsEveryKindOfWait(t *testing.T) {
 	tenant := uuid.New()
 	far := time.Now().Add(time.Hour)
 	ended := make(chan Wake, 8)
-	wait := func(queue, group string, pin Pin, f func(*Ticket) Wake) {
-		ticket := reg.Join(Key{tenant, queue, group}, pin)
+	wait := func(queue, group string, pin Pin, f func(*Waiter) Wake) {
+		waiter := reg.Join(Key{tenant, queue, group}, pin)
 		go func() {
-			w := f(ticket)
-			ticket.Leave()
+			w := f(waiter)
+			waiter.Leave()
 			ended <- w
 		}()
 	}
-	plain := func(t *Ticket) Wake { return t.Wait(far, nil) }
-	rest := func(t *Ticket) Wake { return t.Rest(time.Hour, far, nil) }
+	plain := func(t *Waiter) Wake { return t.Wait(far, nil) }
+	rest := func(t *Waiter) Wake { return t.Rest(time.Hour, far, nil) }
 	wait("q", "a", Pin{}, plain)
 	wait("q", "a", Pin{ID: 7}, plain)
 	wait("q", "b", Pin{Name: "not there"}, plain)

@@ -9,8 +9,8 @@ import (
 	"github.com/queengate/queengate/internal/fair"
 )
 
-// waiter is a Ticket or a Watch.
-type waiter interface {
+// waiting is a Waiter or a Watch.
+type waiting interface {
 	// displace ends its wait with Full. It is called without a lock, so the wait may have ended already.
 	displace()
 }
@@ -21,11 +21,11 @@ type waitLimit struct {
 	count atomic.Int64 // includes Hold and Rest, which are never refused or displaced
 
 	mu           sync.Mutex // guards displaceable; locked after a queueState's mutex
-	displaceable *fair.Map[uuid.UUID, waiter, struct{}]
+	displaceable *fair.Map[uuid.UUID, waiting, struct{}]
 }
 
 // enter counts a wait, and reports whether it may begin. At the limit it displaces the oldest wait of a tenant that has more.
-func (l *waitLimit) enter(tenant uuid.UUID, w waiter) bool {
+func (l *waitLimit) enter(tenant uuid.UUID, w waiting) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.count.Load() >= l.max {
@@ -40,18 +40,18 @@ func (l *waitLimit) enter(tenant uuid.UUID, w waiter) bool {
 	return true
 }
 
-func (l *waitLimit) leave(w waiter) {
+func (l *waitLimit) leave(w waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.count.Add(-1)
 	l.displaceable.Remove(w)
 }
 
-func (t *Ticket) displace() {
-	t.ring.queue.mu.Lock()
-	defer t.ring.queue.mu.Unlock()
-	if !t.holding {
-		t.wakeLocked(Full)
+func (w *Waiter) displace() {
+	w.readySet.queue.mu.Lock()
+	defer w.readySet.queue.mu.Unlock()
+	if !w.holding {
+		w.wakeLocked(Full)
 	}
 }
 

@@ -21,7 +21,7 @@ const (
 
 // entry is the state of one partition in a ready set.
 type entry struct {
-	ring      *Ring
+	readySet  *ReadySet
 	queue     string
 	partition int64
 	state     state
@@ -36,7 +36,7 @@ type entry struct {
 	base      int64 // offset of the group's cursor or of the end of its lease, or unknown
 	segment   int64 // see Outcome.Segment
 	maxBatch  int64 // see Outcome.MaxBatch; 0 unless reported as shared
-	owner     *Ticket
+	owner     *Waiter
 	touched   time.Time // time of the last state change
 	alarm     alarm
 	link      node[*entry]
@@ -63,8 +63,8 @@ func (e *entry) known() int64 {
 	return e.available()
 }
 
-// Ring is the ready set of one consumer group of a queue: the partitions that may have messages for it, and its waiters.
-type Ring struct {
+// ReadySet is the ready set of one consumer group of a queue: the partitions that may have messages for it, and its waiters.
+type ReadySet struct {
 	queue *queueState
 	group string
 
@@ -84,28 +84,28 @@ type Ring struct {
 	fifo         list[*entry]
 	overflow     *overflow // nil unless the FIFO is full
 	leased       list[*entry]
-	waiters      list[*Ticket]            // wait for any partition
-	pinned       map[int64]*list[*Ticket] // wait for one partition
-	pinnedByName map[string][]*Ticket     // wait for a partition that does not exist yet
-	holders      list[*Ticket]            // in Hold or Rest
-	woken        list[*Ticket]            // about to call TakeLeases
+	waiters      list[*Waiter]            // wait for any partition
+	pinned       map[int64]*list[*Waiter] // wait for one partition
+	pinnedByName map[string][]*Waiter     // wait for a partition that does not exist yet
+	holders      list[*Waiter]            // in Hold or Rest
+	woken        list[*Waiter]            // about to call ReserveLeases
 	held         map[*entry]int           // see Outcome.Held
 	turnEnded    time.Time                // of the last WakeHeld
-	tickets      int
-	used         time.Time // time of the last Join, Take or Leave
+	joined       int
+	used         time.Time // time of the last Join, Reserve or Leave
 	stale        bool      // invalidated since the last Prepare began
 }
 
-func newRing(b *queueState, group string) *Ring {
-	return &Ring{queue: b, group: group}
+func newReadySet(b *queueState, group string) *ReadySet {
+	return &ReadySet{queue: b, group: group}
 }
 
 // entryLocked returns the entry of a partition, and creates it if necessary.
-func (r *Ring) entryLocked(queue string, partition int64) (e *entry, isNew bool) {
+func (r *ReadySet) entryLocked(queue string, partition int64) (e *entry, isNew bool) {
 	if e := r.entries.At(partition); e != nil {
 		return e, false
 	}
-	e = &entry{ring: r, queue: queue, partition: partition, last: -1, base: unknown}
+	e = &entry{readySet: r, queue: queue, partition: partition, last: -1, base: unknown}
 	e.alarm = alarm{index: -1, owner: e}
 	e.link.value = e
 	r.entries.Put(partition, e)
@@ -113,7 +113,7 @@ func (r *Ring) entryLocked(queue string, partition int64) (e *entry, isNew bool)
 }
 
 // pushedEntryLocked is entryLocked for a push. A new partition may be one that a poll awaits by name.
-func (r *Ring) pushedEntryLocked(queue string, partition int64) (e *entry, isNew bool) {
+func (r *ReadySet) pushedEntryLocked(queue string, partition int64) (e *entry, isNew bool) {
 	if e, isNew = r.entryLocked(queue, partition); isNew {
 		r.queue.partitionVersion++
 		if len(r.pinnedByName) > 0 {
@@ -124,7 +124,7 @@ func (r *Ring) pushedEntryLocked(queue string, partition int64) (e *entry, isNew
 	return e, isNew
 }
 
-func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
+func (r *ReadySet) notifyLocked(queue string, partition, last, count int64) {
 	if r.overflow.raise(partition, last) {
 		return
 	}
@@ -141,8 +141,8 @@ func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
 		r.offerLocked(e, false)
 	case reserved:
 		e.notified = true
-		if t := e.owner; t.holding {
-			t.checkHoldLocked()
+		if w := e.owner; w.holding {
+			w.checkHoldLocked()
 		}
 	case ready:
 		r.checkHoldersLocked()
@@ -155,7 +155,7 @@ func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
 
 // delayForWindowLocked delays e until the given time, or until enough messages have arrived to fill the queue's window buffer. If
 // the claim already saw that many, something else holds them back, and only the time applies.
-func (r *Ring) delayForWindowLocked(e *entry, o Outcome, until time.Time) {
+func (r *ReadySet) delayForWindowLocked(e *entry, o Outcome, until time.Time) {
 	r.enterUntilLocked(e, delayed, until)
 	if o.Full <= 0 || o.Last-o.Through >= o.Full {
 		return
@@ -169,26 +169,26 @@ func (r *Ring) delayForWindowLocked(e *entry, o Outcome, until time.Time) {
 // enterLocked sets the state of e, after removing it from its list and canceling its alarm.
 func (e *entry) enterLocked(s state) {
 	e.link.remove()
-	e.ring.queue.registry.timers.clear(&e.alarm)
+	e.readySet.queue.registry.timers.clear(&e.alarm)
 	was := e.state
 	e.state, e.owner, e.full, e.touched = s, nil, 0, time.Now()
 	if was == ready {
-		e.ring.refillLocked()
+		e.readySet.refillLocked()
 	}
 }
 
 // offerLocked gives e to the oldest waiter, or adds it to the FIFO if there is none.
-func (r *Ring) offerLocked(e *entry, front bool) {
+func (r *ReadySet) offerLocked(e *entry, front bool) {
 	e.notified = false
 	if e.shareSize() > 0 && r.offerSharesLocked(e) {
 		return
 	}
-	t := r.oldestWaiterLocked(e.partition)
-	if t == nil && !front && r.fifo.len >= maxReady && e.shares == 0 {
+	w := r.oldestWaiterLocked(e.partition)
+	if w == nil && !front && r.fifo.len >= maxReady && e.shares == 0 {
 		r.spillLocked(e)
 		return
 	}
-	if t == nil {
+	if w == nil {
 		e.enterLocked(ready)
 		if front {
 			r.fifo.pushFront(&e.link)
@@ -199,26 +199,26 @@ func (r *Ring) offerLocked(e *entry, front bool) {
 		return
 	}
 	e.enterLocked(reserved)
-	e.owner = t
-	t.reserved = append(t.reserved, e)
-	t.wakeLocked(Ready)
+	e.owner = w
+	w.reserved = append(w.reserved, e)
+	w.wakeLocked(Ready)
 }
 
 // oldestWaiterLocked returns the oldest waiter that accepts the partition, or nil.
-func (r *Ring) oldestWaiterLocked(partition int64) *Ticket {
-	var t *Ticket
+func (r *ReadySet) oldestWaiterLocked(partition int64) *Waiter {
+	var w *Waiter
 	if n := r.waiters.front; n != nil {
-		t = n.value
+		w = n.value
 	}
 	if l := r.pinned[partition]; l != nil && l.front != nil {
-		if p := l.front.value; t == nil || p.seq < t.seq {
-			t = p
+		if p := l.front.value; w == nil || p.seq < w.seq {
+			w = p
 		}
 	}
-	return t
+	return w
 }
 
-func (r *Ring) checkHoldersLocked() {
+func (r *ReadySet) checkHoldersLocked() {
 	for n := r.holders.front; n != nil; {
 		next := n.next
 		n.value.checkHoldLocked()
@@ -227,7 +227,7 @@ func (r *Ring) checkHoldersLocked() {
 }
 
 // idleOrOfferLocked makes e idle, or ready if it has messages after offset seen.
-func (r *Ring) idleOrOfferLocked(e *entry, seen int64) {
+func (r *ReadySet) idleOrOfferLocked(e *entry, seen int64) {
 	if e.last > seen {
 		r.offerLocked(e, false)
 		return
@@ -241,7 +241,7 @@ func (r *Ring) idleOrOfferLocked(e *entry, seen int64) {
 }
 
 // enterUntilLocked puts e in state s until the given time.
-func (r *Ring) enterUntilLocked(e *entry, s state, until time.Time) {
+func (r *ReadySet) enterUntilLocked(e *entry, s state, until time.Time) {
 	e.enterLocked(s)
 	if s == leased {
 		r.leased.pushBack(&e.link)
@@ -252,7 +252,7 @@ func (r *Ring) enterUntilLocked(e *entry, s state, until time.Time) {
 
 // due is called when the alarm of e fires: its lease has expired or its delay has passed.
 func (e *entry) due(now time.Time) {
-	b := e.ring.queue
+	b := e.readySet.queue
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if e.dead || e.state != leased && e.state != delayed || e.alarm.at.After(now) || b.registry.timers.isSet(&e.alarm) {
@@ -261,10 +261,10 @@ func (e *entry) due(now time.Time) {
 	if e.state == leased {
 		e.base = unknown // what was leased is pending again
 	}
-	e.ring.offerLocked(e, false)
+	e.readySet.offerLocked(e, false)
 }
 
-func (r *Ring) dropLocked(e *entry) {
+func (r *ReadySet) dropLocked(e *entry) {
 	e.enterLocked(idle)
 	e.dead = true
 	delete(r.held, e)
@@ -272,7 +272,7 @@ func (r *Ring) dropLocked(e *entry) {
 }
 
 // resetLocked drops all partitions and keeps the waiters.
-func (r *Ring) resetLocked() {
+func (r *ReadySet) resetLocked() {
 	r.overflow = nil
 	for _, e := range r.entries.All() {
 		r.dropLocked(e)
@@ -281,12 +281,12 @@ func (r *Ring) resetLocked() {
 }
 
 // invalidateLocked makes the next Prepare reload the ready set, and wakes all waiters so that one of them calls it.
-func (r *Ring) invalidateLocked() {
+func (r *ReadySet) invalidateLocked() {
 	r.epoch.Store(0)
 	r.resets.Add(1)
 	r.stale = true
-	for _, t := range r.parkedLocked() {
-		t.wakeLocked(Ready)
+	for _, w := range r.parkedLocked() {
+		w.wakeLocked(Ready)
 	}
 }
 
@@ -301,7 +301,7 @@ type Pending struct {
 	VisibleAt   time.Time // zero if deliverable now
 }
 
-func (r *Ring) seedLocked(p Pending, now time.Time) {
+func (r *ReadySet) seedLocked(p Pending, now time.Time) {
 	if r.overflow.raise(p.Partition, p.Last) {
 		return
 	}
@@ -314,7 +314,7 @@ func (r *Ring) seedLocked(p Pending, now time.Time) {
 	r.applyPendingLocked(e, p, now)
 }
 
-func (r *Ring) applyPendingLocked(e *entry, p Pending, now time.Time) {
+func (r *ReadySet) applyPendingLocked(e *entry, p Pending, now time.Time) {
 	e.last = max(e.last, p.Last)
 	e.base = p.Committed
 	switch {
@@ -336,7 +336,7 @@ func (r *Ring) applyPendingLocked(e *entry, p Pending, now time.Time) {
 // It drops all partitions and calls scan without the queue's mutex. scan registers the group and returns the pending
 // partitions. Notifications that arrive during the scan are kept, and concurrent callers wait for it. If the set becomes
 // stale meanwhile, Prepare scans again. If scan fails, the next caller retries.
-func (r *Ring) Prepare(epoch int64, scan func() ([]Pending, error)) error {
+func (r *ReadySet) Prepare(epoch int64, scan func() ([]Pending, error)) error {
 	if r.epoch.Load() == epoch {
 		return nil
 	}
@@ -375,7 +375,7 @@ func (r *Ring) Prepare(epoch int64, scan func() ([]Pending, error)) error {
 }
 
 // Seed adds pending partitions to the ready set. The scan of Prepare or Grow may call it instead of returning them.
-func (r *Ring) Seed(pending ...Pending) {
+func (r *ReadySet) Seed(pending ...Pending) {
 	now := time.Now()
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
@@ -385,16 +385,16 @@ func (r *Ring) Seed(pending ...Pending) {
 }
 
 // SetConflating records whether the group receives only the newest message of each partition. Each Prepare may change it.
-func (r *Ring) SetConflating(on bool) { r.conflating.Store(on) }
+func (r *ReadySet) SetConflating(on bool) { r.conflating.Store(on) }
 
 // Conflating returns the value of SetConflating.
-func (r *Ring) Conflating() bool { return r.conflating.Load() }
+func (r *ReadySet) Conflating() bool { return r.conflating.Load() }
 
 // yieldWeight is the inverse weight of one claim in the moving average of Yield.
 const yieldWeight = 8
 
 // Took records the result of a claim for Yield.
-func (r *Ring) Took(partitions, messages int) {
+func (r *ReadySet) Took(partitions, messages int) {
 	got := int64(messages) * 1024 / int64(max(partitions, 1))
 	if r.claims.Add(1) == 1 {
 		r.yield.Store(got)
@@ -405,28 +405,28 @@ func (r *Ring) Took(partitions, messages int) {
 }
 
 // Yield returns the moving average of messages per claimed partition, and the number of claims.
-func (r *Ring) Yield() (messages float64, claims int64) {
+func (r *ReadySet) Yield() (messages float64, claims int64) {
 	return float64(r.yield.Load()) / 1024, r.claims.Load()
 }
 
 // ExpectedBytes returns the estimated memory of the next claim.
-func (r *Ring) ExpectedBytes() int64 { return r.memory.Load() }
+func (r *ReadySet) ExpectedBytes() int64 { return r.memory.Load() }
 
 // ExpectBytes sets the estimate that ExpectedBytes returns.
-func (r *Ring) ExpectBytes(n int64) { r.memory.Store(n) }
+func (r *ReadySet) ExpectBytes(n int64) { r.memory.Store(n) }
 
 // SetDelay records the queue's delayedProcessing, which Suspects returns.
-func (r *Ring) SetDelay(d time.Duration) { r.delay.Store(int64(d)) }
+func (r *ReadySet) SetDelay(d time.Duration) { r.delay.Store(int64(d)) }
 
 // OnlyGroup reports whether no other group has recently polled the queue or scope on this broker.
-func (r *Ring) OnlyGroup() bool {
+func (r *ReadySet) OnlyGroup() bool {
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
-	return r.queue.rings.Len() == 1
+	return r.queue.readySets.Len() == 1
 }
 
 // Empty reports whether no partition is ready.
-func (r *Ring) Empty() bool {
+func (r *ReadySet) Empty() bool {
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
 	return r.fifo.len == 0

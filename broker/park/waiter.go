@@ -22,13 +22,13 @@ type Pin struct {
 	Name string // with ID 0: a partition that does not exist yet
 }
 
-// Ticket is a waiter: the registration of one pop in a ready set. One goroutine at a time owns it, and none while it is
+// Waiter is a waiter: the registration of one pop in a ready set. One goroutine at a time owns it, and none while it is
 // in Park. The last owner must call Leave.
-type Ticket struct {
-	ring             *Ring
+type Waiter struct {
+	readySet         *ReadySet
 	pin              Pin
 	partitionVersion uint64 // queue.partitionVersion at the last lookup of the pinned partition
-	resets           int64  // ring.resets at that lookup
+	resets           int64  // readySet.resets at that lookup
 	seq              uint64 // arrival order, assigned by the first wait
 	reserved         []*entry
 	wakeC            chan Wake  // capacity 1; nil before the first wait that blocks
@@ -43,126 +43,126 @@ type Ticket struct {
 	need             int64 // in Hold: wake when this many messages are available
 	width            int   // in Hold: the most partitions to count
 	alarm            alarm
-	link             node[*Ticket]
+	link             node[*Waiter]
 }
 
-// Ring returns the waiter's ready set.
-func (t *Ticket) Ring() *Ring { return t.ring }
+// ReadySet returns the waiter's ready set.
+func (w *Waiter) ReadySet() *ReadySet { return w.readySet }
 
 // Lookup resolves the id of a pinned partition if it is unknown, or if the ready set has become stale since the last
 // lookup. It calls find without a lock; find returns 0 if the partition does not exist. A partition created after that
 // call began ends the next Wait.
-func (t *Ticket) Lookup(find func() (int64, error)) error {
-	resets := t.ring.resets.Load()
-	if t.pin.Name == "" || t.pin.ID != 0 && t.resets == resets {
+func (w *Waiter) Lookup(find func() (int64, error)) error {
+	resets := w.readySet.resets.Load()
+	if w.pin.Name == "" || w.pin.ID != 0 && w.resets == resets {
 		return nil
 	}
-	b := t.ring.queue
+	b := w.readySet.queue
 	b.mu.Lock()
-	t.partitionVersion = b.partitionVersion
+	w.partitionVersion = b.partitionVersion
 	b.mu.Unlock()
 	id, err := find()
 	if err != nil {
 		return err
 	}
 	b.mu.Lock()
-	t.pin.ID, t.resets = id, resets
+	w.pin.ID, w.resets = id, resets
 	b.mu.Unlock()
 	return nil
 }
 
 // Unpin forgets the id of a pinned partition that was deleted. The next Lookup resolves its name again.
-func (t *Ticket) Unpin() {
-	t.ring.queue.mu.Lock()
-	defer t.ring.queue.mu.Unlock()
-	t.pin.ID = 0
+func (w *Waiter) Unpin() {
+	w.readySet.queue.mu.Lock()
+	defer w.readySet.queue.mu.Unlock()
+	w.pin.ID = 0
 }
 
-// Take reserves ready partitions, oldest first, until the waiter has width of them, and returns all that it has reserved.
+// Reserve reserves ready partitions, oldest first, until the waiter has width of them, and returns all that it has reserved.
 // No other waiter gets them before Report, Return or Leave. An empty result means that none is known to be ready; the
 // database may already have more.
-func (t *Ticket) Take(width int) []int64 { return t.TakeFor(width, math.MaxInt) }
+func (w *Waiter) Reserve(width int) []int64 { return w.ReserveFor(width, math.MaxInt) }
 
-// TakeFor is like Take, but stops once the reserved partitions are known to hold the given number of messages. That
+// ReserveFor is like Reserve, but stops once the reserved partitions are known to hold the given number of messages. That
 // leaves the others to other pops.
-func (t *Ticket) TakeFor(width, messages int) []int64 {
-	r := t.ring
+func (w *Waiter) ReserveFor(width, messages int) []int64 {
+	r := w.readySet
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
 	r.used = time.Now()
-	t.pruneLocked()
-	if t.pin != (Pin{}) {
-		if e := r.pinnedLocked(t.pin.ID); e != nil && e.state == ready {
-			t.takeLocked(e)
+	w.pruneLocked()
+	if w.pin != (Pin{}) {
+		if e := r.pinnedLocked(w.pin.ID); e != nil && e.state == ready {
+			w.takeLocked(e)
 		}
 	} else {
 		need := int64(messages)
-		for _, e := range t.reserved {
+		for _, e := range w.reserved {
 			need -= e.known()
 		}
-		for len(t.reserved) < width && need > 0 && r.fifo.front != nil {
+		for len(w.reserved) < width && need > 0 && r.fifo.front != nil {
 			need -= r.fifo.front.value.known()
-			if !t.takeLocked(r.fifo.front.value) {
+			if !w.takeLocked(r.fifo.front.value) {
 				break
 			}
 		}
 	}
-	if len(t.reserved) == 0 {
+	if len(w.reserved) == 0 {
 		return nil
 	}
-	ids := make([]int64, len(t.reserved))
-	for i, e := range t.reserved {
+	ids := make([]int64, len(w.reserved))
+	for i, e := range w.reserved {
 		ids[i] = e.partition
 	}
 	return ids
 }
 
-// Hand returns the queue name of each reserved partition, in the order of the last Take. Outside a scope, names may be
+// Reserved returns the queue name of each reserved partition, in the order of the last Reserve. Outside a scope, names may be
 // empty.
-func (t *Ticket) Hand() []string {
-	r := t.ring
+func (w *Waiter) Reserved() []string {
+	r := w.readySet
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
-	queues := make([]string, len(t.reserved))
-	for i, e := range t.reserved {
+	queues := make([]string, len(w.reserved))
+	for i, e := range w.reserved {
 		queues[i] = e.queue
 	}
 	return queues
 }
 
 // Segment returns the Outcome.Segment last reported for the first reserved partition.
-func (t *Ticket) Segment() int64 {
-	t.ring.queue.mu.Lock()
-	defer t.ring.queue.mu.Unlock()
-	if len(t.reserved) == 0 {
+func (w *Waiter) Segment() int64 {
+	w.readySet.queue.mu.Lock()
+	defer w.readySet.queue.mu.Unlock()
+	if len(w.reserved) == 0 {
 		return 0
 	}
-	return t.reserved[0].segment
+	return w.reserved[0].segment
 }
 
 // Supply returns the number of ready partitions and of registered waiters, including this one.
-func (t *Ticket) Supply() (ready, tickets int) {
-	r := t.ring
+func (w *Waiter) Supply() (ready, joined int) {
+	r := w.readySet
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
-	return r.readyCountLocked(), r.tickets
+	return r.readyCountLocked(), r.joined
 }
 
-func (t *Ticket) reserveLocked(e *entry) {
+func (w *Waiter) reserveLocked(e *entry) {
 	e.enterLocked(reserved)
-	e.notified, e.owner = false, t
-	t.reserved = append(t.reserved, e)
+	e.notified, e.owner = false, w
+	w.reserved = append(w.reserved, e)
 }
 
 // pruneLocked removes the reserved partitions that have been dropped from the ready set.
-func (t *Ticket) pruneLocked() {
-	live := t.reserved[:0]
-	for _, e := range t.reserved {
+func (w *Waiter) pruneLocked() {
+	live := w.reserved[:0]
+	for _, e := range w.reserved {
 		if !e.dead {
 			live = append(live, e)
 		}
 	}
-	t.reserved = live
+	w.reserved = live
 }
 
 // Outcome is what a claim found in one reserved partition. Times are on the local clock.
@@ -198,20 +198,20 @@ const (
 // clock ahead of the database's would cause a busy loop.
 const earliestRevisit = 50 * time.Millisecond
 
-// Report ends the reservation and applies a claim's outcomes, which are in the order of the last Take. Partitions without
+// Report ends the reservation and applies a claim's outcomes, which are in the order of the last Reserve. Partitions without
 // an outcome count as Skipped.
-func (t *Ticket) Report(outcomes []Outcome) {
-	r := t.ring
+func (w *Waiter) Report(outcomes []Outcome) {
+	r := w.readySet
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
-	t.endSharesLocked()
-	entries := t.reserved
-	t.reserved = t.reserved[len(t.reserved):]
+	w.endSharesLocked()
+	entries := w.reserved
+	w.reserved = w.reserved[len(w.reserved):]
 	soonest := time.Now().Add(earliestRevisit)
 	for i := len(entries) - 1; i >= 0; i-- { // backwards, so that skipped partitions keep their order at the front
 		e := entries[i]
 		if !e.dead && (i >= len(outcomes) || outcomes[i].Kind == Skipped) {
-			t.giveBackLocked(e)
+			w.giveBackLocked(e)
 		}
 	}
 	missedTurn := false // a suspect was refused, but another's lease ended during the claim
@@ -220,7 +220,7 @@ func (t *Ticket) Report(outcomes []Outcome) {
 			continue
 		}
 		missedTurn = missedTurn || outcomes[i].Held > 0 && e.touched.Before(r.turnEnded)
-		t.applyLocked(e, outcomes[i], soonest)
+		w.applyLocked(e, outcomes[i], soonest)
 		r.reportHeldLocked(e, outcomes[i].Held)
 	}
 	if missedTurn {
@@ -230,8 +230,8 @@ func (t *Ticket) Report(outcomes []Outcome) {
 }
 
 // applyLocked gives e the state that follows from a claim's outcome. It sets no alarm before soonest.
-func (t *Ticket) applyLocked(e *entry, o Outcome, soonest time.Time) {
-	r := t.ring
+func (w *Waiter) applyLocked(e *entry, o Outcome, soonest time.Time) {
+	r := w.readySet
 	switch o.Kind {
 	case Leased:
 		e.base, e.last, e.foreign, e.segment = o.Through, max(e.last, o.Last), false, o.Segment
@@ -255,7 +255,7 @@ func (t *Ticket) applyLocked(e *entry, o Outcome, soonest time.Time) {
 	case Vanished:
 		r.dropLocked(e)
 	case Shared:
-		t.reportSharedLocked(e, o, soonest)
+		w.reportSharedLocked(e, o, soonest)
 	}
 }
 
@@ -277,116 +277,116 @@ func later(a, b time.Time) time.Time {
 
 // Return ends the reservation after a failed claim. The partitions become ready again after pause, so that the parked
 // polls do not all query an unavailable database at once.
-func (t *Ticket) Return(pause time.Duration) {
-	r := t.ring
+func (w *Waiter) Return(pause time.Duration) {
+	r := w.readySet
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
-	t.endSharesLocked()
+	w.endSharesLocked()
 	until := time.Now().Add(pause)
-	for _, e := range t.reserved {
+	for _, e := range w.reserved {
 		if !e.dead {
 			r.enterUntilLocked(e, delayed, until)
 		}
 	}
-	t.reserved = t.reserved[:0]
+	w.reserved = w.reserved[:0]
 }
 
 // Leave unregisters the waiter. Its reserved partitions go to other waiters.
-func (t *Ticket) Leave() {
-	r := t.ring
+func (w *Waiter) Leave() {
+	r := w.readySet
 	b := r.queue
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.stopWaitingLocked()
-	t.endSharesLocked()
-	for i := len(t.reserved) - 1; i >= 0; i-- {
-		if e := t.reserved[i]; !e.dead {
-			t.giveBackLocked(e)
+	w.stopWaitingLocked()
+	w.endSharesLocked()
+	for i := len(w.reserved) - 1; i >= 0; i-- {
+		if e := w.reserved[i]; !e.dead {
+			w.giveBackLocked(e)
 		}
 	}
-	t.reserved = nil
-	r.tickets--
+	w.reserved = nil
+	r.joined--
 	r.used = time.Now()
 }
 
 // Wait blocks until a partition is ready, the time until passes, gone is closed or the registry drains. gone may be nil.
-func (t *Ticket) Wait(until time.Time, gone <-chan struct{}) Wake {
-	t.ring.queue.mu.Lock()
-	w, waits := t.waitLocked(until)
+func (w *Waiter) Wait(until time.Time, gone <-chan struct{}) Wake {
+	w.readySet.queue.mu.Lock()
+	wake, waits := w.waitLocked(until)
 	if waits {
-		t.makeWakeChannelLocked()
+		w.makeWakeChannelLocked()
 	}
-	t.ring.queue.mu.Unlock()
+	w.readySet.queue.mu.Unlock()
 	if !waits {
-		return w
+		return wake
 	}
-	return t.sleep(gone)
+	return w.sleep(gone)
 }
 
 // Park is Wait without a goroutine. If there is no need to wait, it returns the reason and false. Otherwise it returns
 // true, and wake is later called once, in a new goroutine, with the reason that the wait ended.
-func (t *Ticket) Park(until time.Time, wake func(Wake)) (w Wake, parked bool) {
-	t.ring.queue.mu.Lock()
-	defer t.ring.queue.mu.Unlock()
-	if w, parked = t.waitLocked(until); parked {
-		t.parked = wake
+func (w *Waiter) Park(until time.Time, resume func(Wake)) (wake Wake, parked bool) {
+	w.readySet.queue.mu.Lock()
+	defer w.readySet.queue.mu.Unlock()
+	if wake, parked = w.waitLocked(until); parked {
+		w.parked = resume
 	}
-	return w, parked
+	return wake, parked
 }
 
 // Abandon ends a Park with Gone, and otherwise does nothing. Any goroutine may call it.
-func (t *Ticket) Abandon() {
-	t.ring.queue.mu.Lock()
-	defer t.ring.queue.mu.Unlock()
-	if t.parked != nil {
-		t.wakeLocked(Gone)
+func (w *Waiter) Abandon() {
+	w.readySet.queue.mu.Lock()
+	defer w.readySet.queue.mu.Unlock()
+	if w.parked != nil {
+		w.wakeLocked(Gone)
 	}
 }
 
 // waitLocked adds the waiter to its wait list, or returns why it need not wait.
-func (t *Ticket) waitLocked(until time.Time) (w Wake, waits bool) {
-	reg := t.ring.queue.registry
-	t.pruneLocked()
+func (w *Waiter) waitLocked(until time.Time) (wake Wake, waits bool) {
+	reg := w.readySet.queue.registry
+	w.pruneLocked()
 	switch {
 	case reg.draining.Load():
 		return Drained, false
-	case len(t.reserved) > 0 || t.readyLocked():
+	case len(w.reserved) > 0 || w.readyLocked():
 		return Ready, false
 	case !time.Now().Before(until):
 		return Deadline, false
-	case !reg.waits.enter(t.ring.queue.key.tenant, t):
+	case !reg.waits.enter(w.readySet.queue.key.tenant, w):
 		return Full, false
 	}
-	if t.seq == 0 {
-		t.seq = reg.seq.Add(1)
+	if w.seq == 0 {
+		w.seq = reg.seq.Add(1)
 	}
-	t.leaveWokenLocked()
-	t.divided = false
-	t.enqueueLocked()
-	reg.timers.set(&t.alarm, until)
+	w.leaveWokenLocked()
+	w.divided = false
+	w.enqueueLocked()
+	reg.timers.set(&w.alarm, until)
 	return Ready, true
 }
 
 // makeWakeChannelLocked creates the channel that wakes a blocked waiter.
-func (t *Ticket) makeWakeChannelLocked() {
-	if t.wakeC == nil {
-		t.wakeC = make(chan Wake, 1)
+func (w *Waiter) makeWakeChannelLocked() {
+	if w.wakeC == nil {
+		w.wakeC = make(chan Wake, 1)
 	}
 }
 
 // Hold keeps the reserved partitions and blocks until need messages are available in at most width partitions, including
 // the reserved ones. Like Wait, it also ends at until, on a hang-up or on a drain.
-func (t *Ticket) Hold(need, width int, until time.Time, gone <-chan struct{}) Wake {
-	r := t.ring
+func (w *Waiter) Hold(need, width int, until time.Time, gone <-chan struct{}) Wake {
+	r := w.readySet
 	reg := r.queue.registry
 	r.queue.mu.Lock()
-	t.need, t.width = int64(need), width
-	t.pruneLocked()
+	w.need, w.width = int64(need), width
+	w.pruneLocked()
 	switch {
 	case reg.draining.Load():
 		r.queue.mu.Unlock()
 		return Drained
-	case len(t.reserved) == 0 || t.availableLocked() >= t.need:
+	case len(w.reserved) == 0 || w.availableLocked() >= w.need:
 		r.queue.mu.Unlock()
 		return Ready
 	case !time.Now().Before(until):
@@ -394,19 +394,19 @@ func (t *Ticket) Hold(need, width int, until time.Time, gone <-chan struct{}) Wa
 		return Deadline
 	}
 	reg.waits.count.Add(1)
-	t.waiting, t.holding = true, true
-	t.leaveWokenLocked()
-	r.holders.pushBack(&t.link)
-	t.makeWakeChannelLocked()
-	reg.timers.set(&t.alarm, until)
+	w.waiting, w.holding = true, true
+	w.leaveWokenLocked()
+	r.holders.pushBack(&w.link)
+	w.makeWakeChannelLocked()
+	reg.timers.set(&w.alarm, until)
 	r.queue.mu.Unlock()
-	return t.sleep(gone)
+	return w.sleep(gone)
 }
 
 // Rest backs off for d without accepting partitions, for example while the database is unavailable. It returns Deadline
 // after d or at until, whichever comes first.
-func (t *Ticket) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wake {
-	r := t.ring
+func (w *Waiter) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wake {
+	r := w.readySet
 	reg := r.queue.registry
 	r.queue.mu.Lock()
 	if reg.draining.Load() {
@@ -417,102 +417,102 @@ func (t *Ticket) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wa
 		until = end
 	}
 	reg.waits.count.Add(1)
-	t.need, t.width = math.MaxInt64, 0
-	t.waiting, t.holding = true, true
-	t.leaveWokenLocked()
-	r.holders.pushBack(&t.link)
-	t.makeWakeChannelLocked()
-	reg.timers.set(&t.alarm, until)
+	w.need, w.width = math.MaxInt64, 0
+	w.waiting, w.holding = true, true
+	w.leaveWokenLocked()
+	r.holders.pushBack(&w.link)
+	w.makeWakeChannelLocked()
+	reg.timers.set(&w.alarm, until)
 	r.queue.mu.Unlock()
-	return t.sleep(gone)
+	return w.sleep(gone)
 }
 
-func (t *Ticket) sleep(gone <-chan struct{}) Wake {
+func (w *Waiter) sleep(gone <-chan struct{}) Wake {
 	select {
-	case w := <-t.wakeC:
-		return w
+	case wake := <-w.wakeC:
+		return wake
 	case <-gone:
 	}
-	t.ring.queue.mu.Lock()
-	t.stopWaitingLocked()
-	t.ring.queue.mu.Unlock()
+	w.readySet.queue.mu.Lock()
+	w.stopWaitingLocked()
+	w.readySet.queue.mu.Unlock()
 	select {
-	case <-t.wakeC: // woken at the same time; Leave passes on any partition that it was given
+	case <-w.wakeC: // woken at the same time; Leave passes on any partition that it was given
 	default:
 	}
 	return Gone
 }
 
 // readyLocked reports whether the pop has work: a partition to take, a ready set to reload or a name to look up.
-func (t *Ticket) readyLocked() bool {
-	if t.ring.stale {
+func (w *Waiter) readyLocked() bool {
+	if w.readySet.stale {
 		return true
 	}
-	if t.pin == (Pin{}) {
-		return t.ring.fifo.len > 0
+	if w.pin == (Pin{}) {
+		return w.readySet.fifo.len > 0
 	}
-	if t.pin.ID == 0 {
-		return t.partitionVersion != t.ring.queue.partitionVersion
+	if w.pin.ID == 0 {
+		return w.partitionVersion != w.readySet.queue.partitionVersion
 	}
-	e := t.ring.pinnedLocked(t.pin.ID)
+	e := w.readySet.pinnedLocked(w.pin.ID)
 	return e != nil && e.state == ready
 }
 
-func (t *Ticket) availableLocked() (n int64) {
-	for _, e := range t.reserved {
+func (w *Waiter) availableLocked() (n int64) {
+	for _, e := range w.reserved {
 		n += e.available()
 	}
-	free := t.width - len(t.reserved)
-	for l := t.ring.fifo.front; l != nil && free > 0; l, free = l.next, free-1 {
+	free := w.width - len(w.reserved)
+	for l := w.readySet.fifo.front; l != nil && free > 0; l, free = l.next, free-1 {
 		n += l.value.available()
 	}
 	return n
 }
 
-func (t *Ticket) checkHoldLocked() {
-	if t.availableLocked() >= t.need {
-		t.wakeLocked(Ready)
+func (w *Waiter) checkHoldLocked() {
+	if w.availableLocked() >= w.need {
+		w.wakeLocked(Ready)
 	}
 }
 
-func (t *Ticket) enqueueLocked() {
-	t.waiting = true
-	r := t.ring
+func (w *Waiter) enqueueLocked() {
+	w.waiting = true
+	r := w.readySet
 	switch {
-	case t.pin == (Pin{}):
-		insertBySeq(&r.waiters, t)
-	case t.pin.ID == 0:
+	case w.pin == (Pin{}):
+		insertBySeq(&r.waiters, w)
+	case w.pin.ID == 0:
 		if r.pinnedByName == nil {
-			r.pinnedByName = map[string][]*Ticket{}
+			r.pinnedByName = map[string][]*Waiter{}
 		}
-		r.pinnedByName[t.pin.Name] = append(r.pinnedByName[t.pin.Name], t)
+		r.pinnedByName[w.pin.Name] = append(r.pinnedByName[w.pin.Name], w)
 	default:
-		l := r.pinned[t.pin.ID]
+		l := r.pinned[w.pin.ID]
 		if l == nil {
-			l = &list[*Ticket]{}
+			l = &list[*Waiter]{}
 			if r.pinned == nil {
-				r.pinned = map[int64]*list[*Ticket]{}
+				r.pinned = map[int64]*list[*Waiter]{}
 			}
-			r.pinned[t.pin.ID] = l
+			r.pinned[w.pin.ID] = l
 		}
-		insertBySeq(l, t)
+		insertBySeq(l, w)
 	}
 }
 
 // insertBySeq inserts in arrival order, so that a poll that woke and got nothing keeps its position. For a new waiter,
 // the search from the back takes one step.
-func insertBySeq(l *list[*Ticket], t *Ticket) {
+func insertBySeq(l *list[*Waiter], w *Waiter) {
 	at := l.back
-	for at != nil && at.value.seq > t.seq {
+	for at != nil && at.value.seq > w.seq {
 		at = at.prev
 	}
 	switch {
 	case at == nil:
-		l.pushFront(&t.link)
+		l.pushFront(&w.link)
 	case at == l.back:
-		l.pushBack(&t.link)
+		l.pushBack(&w.link)
 	default:
-		n := &t.link
+		n := &w.link
 		n.in, n.prev, n.next = l, at, at.next
 		at.next.prev, at.next = n, n
 		l.len++
@@ -520,66 +520,66 @@ func insertBySeq(l *list[*Ticket], t *Ticket) {
 }
 
 // stopWaitingLocked removes the waiter from its wait list and cancels its alarm.
-func (t *Ticket) stopWaitingLocked() {
-	if !t.waiting {
+func (w *Waiter) stopWaitingLocked() {
+	if !w.waiting {
 		return
 	}
-	r := t.ring
-	t.waiting, t.holding = false, false
+	r := w.readySet
+	w.waiting, w.holding = false, false
 	switch {
-	case t.link.in != nil:
-		l := t.link.in
-		t.link.remove()
-		if l.len == 0 && l == r.pinned[t.pin.ID] {
-			delete(r.pinned, t.pin.ID)
+	case w.link.in != nil:
+		l := w.link.in
+		w.link.remove()
+		if l.len == 0 && l == r.pinned[w.pin.ID] {
+			delete(r.pinned, w.pin.ID)
 		}
 	default:
-		rest := r.pinnedByName[t.pin.Name]
+		rest := r.pinnedByName[w.pin.Name]
 		for i, u := range rest {
-			if u == t {
+			if u == w {
 				rest[i] = rest[len(rest)-1]
 				rest = rest[:len(rest)-1]
 				break
 			}
 		}
 		if len(rest) == 0 {
-			delete(r.pinnedByName, t.pin.Name)
+			delete(r.pinnedByName, w.pin.Name)
 		} else {
-			r.pinnedByName[t.pin.Name] = rest
+			r.pinnedByName[w.pin.Name] = rest
 		}
 	}
 	reg := r.queue.registry
-	reg.timers.clear(&t.alarm)
-	reg.waits.leave(t)
+	reg.timers.clear(&w.alarm)
+	reg.waits.leave(w)
 }
 
 // wakeLocked ends the wait, if there is one.
-func (t *Ticket) wakeLocked(w Wake) {
-	if !t.waiting {
+func (w *Waiter) wakeLocked(wake Wake) {
+	if !w.waiting {
 		return
 	}
-	t.stopWaitingLocked()
-	if w == Ready {
-		t.ring.queue.registry.wakes.Add(1)
-		if t.leases > 1 {
-			t.joinWokenLocked()
-			t.burst = t.burstLocked()
+	w.stopWaitingLocked()
+	if wake == Ready {
+		w.readySet.queue.registry.wakes.Add(1)
+		if w.leases > 1 {
+			w.joinWokenLocked()
+			w.burst = w.burstLocked()
 		}
 	}
-	if wake := t.parked; wake != nil {
-		t.parked = nil
-		go wake(w)
+	if resume := w.parked; resume != nil {
+		w.parked = nil
+		go resume(wake)
 		return
 	}
-	t.wakeC <- w // capacity 1, and one wake per wait
+	w.wakeC <- wake // capacity 1, and one wake per wait
 }
 
 // due is called when the waiter's alarm fires: its deadline has passed.
-func (t *Ticket) due(now time.Time) {
-	b := t.ring.queue
+func (w *Waiter) due(now time.Time) {
+	b := w.readySet.queue
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t.waiting && !t.alarm.at.After(now) && !b.registry.timers.isSet(&t.alarm) {
-		t.wakeLocked(Deadline)
+	if w.waiting && !w.alarm.at.After(now) && !b.registry.timers.isSet(&w.alarm) {
+		w.wakeLocked(Deadline)
 	}
 }
