@@ -17,11 +17,11 @@ const maxHandoffBytes = 1 << 20
 
 // handoff is a poll's claim in a push. The push's goroutine writes it, and the poll reads it after done is closed.
 type handoff struct {
-	waiter  *park.Waiter
-	claim   store.Claim
-	gate    store.Gate
-	segment int // index in the push batch
-	index   int // in the segment's Claims
+	waiter   *park.Waiter
+	claim    store.Claim
+	delivery store.DeliveryOptions
+	segment  int // index in the push batch
+	index    int // in the segment's Claims
 
 	done   chan struct{}  // closed when the push has ended
 	result *store.Claimed // nil if nothing was leased
@@ -53,7 +53,7 @@ func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) (ve
 		if o.index < len(v.Claimed) && v.Claimed[o.index].Status == store.ClaimTook {
 			o.result = &v.Claimed[o.index]
 		}
-		if o.gate.Unordered && v.Status == store.PushStored {
+		if o.delivery.Unordered && v.Status == store.PushStored {
 			o.waiter.JobStored(v.LastOffset)
 		}
 	}
@@ -113,15 +113,15 @@ func (p *popCall) beginHandoff(s *store.Segment) bool {
 	if p.x.HangUp.Gone() || queue == nil || !p.mayShareCommit(queue) {
 		return false
 	}
-	gate := p.req.gate(queue)
-	if gate.Unordered && (s.Count > 1 || queue.Options.RateLimit != "" || p.req.Conflation) {
+	delivery := p.req.deliveryOptions(queue)
+	if delivery.Unordered && (s.Count > 1 || queue.Options.RateLimit != "" || p.req.Conflation) {
 		return false // a burst is divided among the polls after the commit, and the other two need an ordinary claim's checks
 	}
-	c := p.newClaim([]int64{s.PartitionID}, gate)
+	c := p.newClaim([]int64{s.PartitionID}, delivery)
 	if !p.tryReserveMemory(&c) {
 		return false
 	}
-	p.claim.handoff = &handoff{waiter: p.waiter, claim: c, gate: gate, done: make(chan struct{})}
+	p.claim.handoff = &handoff{waiter: p.waiter, claim: c, delivery: delivery, done: make(chan struct{})}
 	return true
 }
 
@@ -140,5 +140,5 @@ func (p *popCall) awaitHandoff() *claimed {
 		return nil
 	}
 	p.decayMemoryEstimate(o.claim.Memory)
-	return p.collect(&o.claim, []string{p.req.key.Queue}, []store.Gate{o.gate}, []store.Claimed{*o.result})
+	return p.collect(&o.claim, []string{p.req.key.Queue}, []store.DeliveryOptions{o.delivery}, []store.Claimed{*o.result})
 }

@@ -116,13 +116,13 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 	for n > 0 && !p.x.TryGrowResponse(s.responseBytes(n)) {
 		n /= 2
 	}
-	queues, gates, err := s.gates(candidates[:n])
+	queues, options, err := s.options(candidates[:n])
 	if err != nil {
 		return err
 	}
 	claims, cached := make([]store.Claim, n), make([]cache.Segment, n)
 	for i, c := range candidates[:n] {
-		claims[i] = p.newClaim([]int64{c.Partition}, gates[i])
+		claims[i] = p.newClaim([]int64{c.Partition}, options[i])
 		claims[i].Budget, claims[i].Memory = s.batch, s.memory
 		if p.req.Prefetch > 0 && len(s.got)+i >= p.req.Leases { // the leases of free workers come first
 			claims[i].Prefetch, claims[i].Worker = true, lease.MarkPrefetched(claims[i].Worker, true)
@@ -146,14 +146,14 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 		return err
 	}
 	s.review(verdicts)
-	p.report(queues, gates, verdicts)
+	p.report(queues, options, verdicts)
 
 	for i := range verdicts {
 		v := &verdicts[i]
 		if v.Status != store.ClaimTook {
 			continue
 		}
-		got := p.newClaimed(&claims[i], queues[i:i+1], gates[i:i+1], verdicts[i:i+1])
+		got := p.newClaimed(&claims[i], queues[i:i+1], options[i:i+1], verdicts[i:i+1])
 		if got.cached = cached[i]; v.Exhausted {
 			err = cmp.Or(err, p.deadLetterExhausted(got))
 		} else {
@@ -177,18 +177,18 @@ func (s *leaseSet) review(verdicts []store.Claimed) {
 	}
 }
 
-// gates returns the queue name and the delivery options of each candidate.
-func (s *leaseSet) gates(candidates []park.Candidate) ([]string, []store.Gate, error) {
+// options returns the queue name and the delivery options of each candidate.
+func (s *leaseSet) options(candidates []park.Candidate) ([]string, []store.DeliveryOptions, error) {
 	n := len(candidates)
 	if s.queue != nil {
-		return slices.Repeat([]string{s.queue.Name}, n), slices.Repeat([]store.Gate{s.pop.req.gate(s.queue)}, n), nil
+		return slices.Repeat([]string{s.queue.Name}, n), slices.Repeat([]store.DeliveryOptions{s.pop.req.deliveryOptions(s.queue)}, n), nil
 	}
 	names := make([]string, n)
 	for i, c := range candidates {
 		names[i] = c.Queue
 	}
-	gates, err := s.pop.gatesOf(names)
-	return names, gates, err
+	options, err := s.pop.optionsOf(names)
+	return names, options, err
 }
 
 // mergeLeases joins the responses of single leases into the first of them.

@@ -139,10 +139,10 @@ func (r *popRequest) waitsForFullBatch(queue *store.Queue) bool {
 	return queue.Options.MinPopWaitTime > 0 && r.Wait && !r.pinned && r.maxMessages > 1
 }
 
-// gate returns the delivery options for a claim: the queue's, with the pop's own lease time if it has one. queue is nil
+// deliveryOptions returns the delivery options for a claim: the queue's, with the pop's own lease time if it has one. queue is nil
 // if it has been deleted.
-func (r *popRequest) gate(queue *store.Queue) store.Gate {
-	g := store.Gate{Of: store.Origin{Queue: noQueue}, Lease: defaultLease}
+func (r *popRequest) deliveryOptions(queue *store.Queue) store.DeliveryOptions {
+	g := store.DeliveryOptions{Of: store.Origin{Queue: noQueue}, Lease: defaultLease}
 	if queue != nil {
 		g.Of, g.QueueUID = store.Origin{Queue: queue.ID, Incarnation: queue.Incarnation}, queue.UID
 		g.Delay, g.Window = seconds(queue.Options.DelayedProcessing), seconds(queue.Options.WindowBuffer)

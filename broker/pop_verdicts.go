@@ -36,7 +36,7 @@ func (c *claimed) isLeased(partition uuid.UUID) bool {
 type retryOptions struct{ backoffMs, limit int }
 
 // noteRetryOptions keeps a queue's options if they affect the response, which spares most pops an allocation.
-func (c *claimed) noteRetryOptions(queue string, g *store.Gate, failures int) {
+func (c *claimed) noteRetryOptions(queue string, g *store.DeliveryOptions, failures int) {
 	if g.RetryBackoffMs == 0 && failures < g.RetryLimit {
 		return
 	}
@@ -63,23 +63,23 @@ func countMessages(vs []store.Claimed) (n int64) {
 }
 
 // collect reports a claim's verdicts to the ready set, and returns the claimed messages or nil.
-func (p *popCall) collect(c *store.Claim, queues []string, gates []store.Gate, verdicts []store.Claimed) *claimed {
-	p.report(queues, gates, verdicts)
-	return p.newClaimed(c, queues, gates, verdicts)
+func (p *popCall) collect(c *store.Claim, queues []string, options []store.DeliveryOptions, verdicts []store.Claimed) *claimed {
+	p.report(queues, options, verdicts)
+	return p.newClaimed(c, queues, options, verdicts)
 }
 
 // newClaimed returns the messages among a claim's verdicts, or nil.
-func (p *popCall) newClaimed(c *store.Claim, queues []string, gates []store.Gate, verdicts []store.Claimed) *claimed {
+func (p *popCall) newClaimed(c *store.Claim, queues []string, options []store.DeliveryOptions, verdicts []store.Claimed) *claimed {
 	got := &claimed{tenant: p.req.key.Tenant, jobQueue: jobQueueOfClaim(*c).Queue, leaseID: c.Worker, lease: c.Lease}
 	if p.req.scope == nil {
 		got.queue = queues[0]
 	}
 	for i, v := range verdicts {
 		if v.Status == store.ClaimTook {
-			at := min(i, len(gates)-1)
+			at := min(i, len(options)-1)
 			got.verdicts, got.queues = append(got.verdicts, v), append(got.queues, queues[at])
-			got.lease = max(got.lease, gates[at].Lease)
-			got.noteRetryOptions(queues[at], &gates[at], v.Failures)
+			got.lease = max(got.lease, options[at].Lease)
+			got.noteRetryOptions(queues[at], &options[at], v.Failures)
 		}
 	}
 	if p.claim.lastWasEmpty = len(got.verdicts) == 0; p.claim.lastWasEmpty {
@@ -90,21 +90,21 @@ func (p *popCall) newClaimed(c *store.Claim, queues []string, gates []store.Gate
 }
 
 // report updates the ready set from a claim's verdicts, which ends the reservation of the candidates.
-func (p *popCall) report(queues []string, gates []store.Gate, verdicts []store.Claimed) {
+func (p *popCall) report(queues []string, options []store.DeliveryOptions, verdicts []store.Claimed) {
 	clock := &p.b.clock
 	now := time.Now()
 	out := make([]park.Outcome, len(verdicts))
 	unregistered := false
 	for i := range verdicts {
 		v, o := &verdicts[i], &out[i]
-		at := min(i, len(gates)-1)
-		queue, gate := queues[at], &gates[at]
+		at := min(i, len(options)-1)
+		queue, delivery := queues[at], &options[at]
 		o.Last, o.Through, o.Held = v.LastOffset, v.Through, v.SuspectLevel
 		switch v.Status {
 		case store.ClaimTook:
 			o.Kind = park.Acked
 			if !v.Expires.IsZero() {
-				clock.learn(v.Expires.Add(-gate.Lease), now)
+				clock.learn(v.Expires.Add(-delivery.Lease), now)
 				o.Kind, o.Until = park.Leased, clock.local(v.Expires)
 				if n := len(v.Segments); n > 0 {
 					o.Segment = v.Segments[n-1].Base
@@ -112,7 +112,7 @@ func (p *popCall) report(queues []string, gates []store.Gate, verdicts []store.C
 			}
 		case store.ClaimEmpty:
 			o.Kind, o.Until, o.Through = park.Empty, clock.local(v.VisibleAt), v.After
-			if gate.Window > 0 {
+			if delivery.Window > 0 {
 				o.Full = int64(p.b.cfg.WindowFull)
 			}
 		case store.ClaimLeased:

@@ -31,7 +31,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	version := p.b.names.Version()
 	span := p.span.Child("provision", tracing.Client)
 	found, err := p.provision(pairs)
-	endTrip(span, tracing.Cargo{Requests: 1, Items: len(pairs)}, err)
+	endCall(span, tracing.CallSize{Requests: 1, Items: len(pairs)}, err)
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ type worker struct {
 	keys    dedup.Ranges
 	ranges  []byte
 
-	trip       tracing.Trip
+	trip       tracing.SharedCall
 	committed  []Committed
 	finished   []*push
 	dones      []func()
@@ -145,23 +145,23 @@ func (w *worker) send(parts []part) {
 }
 
 // traceRequests adds the requests in parts to the round trip's trace. It skips that work if none of them is sampled.
-func (w *worker) traceRequests(parts []part) tracing.Cargo {
-	c := tracing.Cargo{Lanes: len(parts)}
+func (w *worker) traceRequests(parts []part) tracing.CallSize {
+	size := tracing.CallSize{Partitions: len(parts)}
 	if !slices.ContainsFunc(parts, func(p part) bool { return p.batch.traced }) {
-		return c
+		return size
 	}
 	for _, p := range parts {
-		c.Items += len(p.live)
+		size.Items += len(p.live)
 		var last *push // only live items are safe to read: a completed push may have been reused
 		for _, i := range p.live {
 			if q := p.batch.items[i].push; q != last {
 				last = q
-				c.Requests++
-				w.trip.Board(q.span)
+				size.Requests++
+				w.trip.AddRequest(q.span)
 			}
 		}
 	}
-	return c
+	return size
 }
 
 // encode builds the segments of parts in the worker's buffers.

@@ -66,7 +66,7 @@ func (s *Store) BlockedPartitions(ctx context.Context, tenant uuid.UUID, queue, 
 }
 
 // Deliveries returns the delivery state of a message for each group that has not finished it.
-func (s *Store) Deliveries(ctx context.Context, l *BrowseLane, offset int64) (map[string]wire.Delivery, error) {
+func (s *Store) Deliveries(ctx context.Context, l *BrowsePartition, offset int64) (map[string]wire.Delivery, error) {
 	all := map[string]wire.Delivery{}
 	args := []any{l.ID, offset, l.Queue.Tenant}
 	_, err := s.queryIn(ctx, l.Incarnation, "read deliveries", messageDeliveries, args, func(rows pgx.Rows) error {

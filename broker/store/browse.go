@@ -20,8 +20,8 @@ type BrowseFilter struct {
 	From, Before                      time.Time
 }
 
-// BrowseLane is a partition with messages in a time window, and who has read how far.
-type BrowseLane struct {
+// BrowsePartition is a partition with messages in a time window, and who has read how far.
+type BrowsePartition struct {
 	ID          int64
 	UID         uuid.UUID
 	Name        string
@@ -43,7 +43,7 @@ type BrowseCursor struct {
 	Ahead     int64     // of an unordered queue: so many messages after Committed were delivered; see Store.Spans
 }
 
-// laneColumns and laneCursors read a BrowseLane of the aliases p and q, and need q's queueReaders. A reader without a cursor appears
+// laneColumns and laneCursors read a BrowsePartition of the aliases p and q, and need q's queueReaders. A reader without a cursor appears
 // where it would start. Index: log_consumers_pkey.
 const (
 	laneColumns = queueColumns + `, p.id, p.uid, p.name, p.log_start, p.last_offset, p.last_created_at,
@@ -88,7 +88,7 @@ const inBrowsedWindow = `p.last_created_at >= $6 AND p.last_offset >= p.log_star
 var (
 	// The partitions written last come first: the newest messages are among them. Offsets of the window are found by
 	// halving, so old ones cost no walk.
-	browseLanes = statement(`SELECT ` + laneColumns + `,
+	browsePartitions = statement(`SELECT ` + laneColumns + `,
     CASE WHEN p.oldest_live_at < $6 THEN queen.offset_before(p.id, $6) + 1 ELSE p.log_start END,
     CASE WHEN p.last_created_at >= $7 THEN queen.offset_before(p.id, $7) ELSE p.last_offset END
 FROM (SELECT ARRAY(` + newestPartitions + `) AS ids OFFSET 0) newest
@@ -140,8 +140,8 @@ CROSS JOIN LATERAL (
 WHERE g.end_offset >= f.at AND queen.owns_partition($4, $1)`)
 )
 
-func scanLane(row pgx.Row) (*BrowseLane, error) {
-	l := new(BrowseLane)
+func scanLane(row pgx.Row) (*BrowsePartition, error) {
+	l := new(BrowsePartition)
 	var last int64
 	var groups []string
 	var committed, ends, ahead []int64
@@ -163,11 +163,11 @@ func scanLane(row pgx.Row) (*BrowseLane, error) {
 	return l, nil
 }
 
-// BrowseLanes returns the partitions that have messages in the window, the one written last first, at most so many.
+// BrowsePartitions returns the partitions that have messages in the window, the one written last first, at most so many.
 // One read, no lock; its cost follows the partitions that the names choose.
-func (s *Store) BrowseLanes(ctx context.Context, tenant uuid.UUID, f BrowseFilter, most int) ([]*BrowseLane, error) {
-	var all []*BrowseLane
-	incarnation, err := s.queryIn(ctx, 0, "browse partitions", browseLanes, []any{
+func (s *Store) BrowsePartitions(ctx context.Context, tenant uuid.UUID, f BrowseFilter, most int) ([]*BrowsePartition, error) {
+	var all []*BrowsePartition
+	incarnation, err := s.queryIn(ctx, 0, "browse partitions", browsePartitions, []any{
 		tenant, optional(f.Queue), optional(f.Partition), optional(f.Namespace), optional(f.Task), f.From, f.Before, most,
 	}, func(rows pgx.Rows) error {
 		l, err := scanLane(rows)
@@ -183,9 +183,9 @@ func (s *Store) BrowseLanes(ctx context.Context, tenant uuid.UUID, f BrowseFilte
 	return all, nil
 }
 
-// Lane returns a partition of the tenant with its cursors, nil when there is none.
-func (s *Store) Lane(ctx context.Context, tenant, uid uuid.UUID) (*BrowseLane, error) {
-	var l *BrowseLane
+// BrowsePartition returns a partition of the tenant with its cursors, nil when there is none.
+func (s *Store) BrowsePartition(ctx context.Context, tenant, uid uuid.UUID) (*BrowsePartition, error) {
+	var l *BrowsePartition
 	incarnation, err := s.queryIn(ctx, 0, "read partition", laneByUID, []any{tenant, uid}, func(rows pgx.Rows) (err error) {
 		l, err = scanLane(rows)
 		return err
@@ -275,7 +275,7 @@ type StoredMessage struct {
 
 // Message returns the first message of the lane in the log that has the transaction id, nil when there is none. It
 // looks at the sidecar, which may forget earlier than retention does.
-func (s *Store) Message(ctx context.Context, l *BrowseLane, transactionID string) (*StoredMessage, error) {
+func (s *Store) Message(ctx context.Context, l *BrowsePartition, transactionID string) (*StoredMessage, error) {
 	hash := segment.HashID(transactionID)
 	var m *StoredMessage
 	args := []any{l.ID, l.LogStart, hash[:], l.Queue.Tenant}

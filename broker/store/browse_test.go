@@ -37,9 +37,9 @@ func TestBrowsingReadsEachPartitionOnceAndAQueuesReadersOnce(t *testing.T) {
 	for _, plans := range []string{"force_custom_plan", "force_generic_plan"} {
 		w.exec("SET plan_cache_mode = " + plans)
 		for _, queue := range []string{w.queue, ""} {
-			var lanes []*BrowseLane
+			var lanes []*BrowsePartition
 			filter := BrowseFilter{Queue: queue, Before: w.now().Add(time.Hour)}
-			rows := w.rowsRead(func() { lanes = one(w.store.BrowseLanes(w.ctx, w.tenant, filter, most))(t) })
+			rows := w.rowsRead(func() { lanes = one(w.store.BrowsePartitions(w.ctx, w.tenant, filter, most))(t) })
 			if len(lanes) != most || lanes[0].LastCreatedAt.Sub(lanes[most-1].LastCreatedAt) != (most-1)*time.Millisecond {
 				t.Fatalf("%s: got %d partitions, or not those written last", plans, len(lanes))
 			}
@@ -54,7 +54,7 @@ func TestBrowsingReadsEachPartitionOnceAndAQueuesReadersOnce(t *testing.T) {
 			}
 		}
 		named := BrowseFilter{Partition: "7", Before: w.now().Add(time.Hour)}
-		for name, n := range w.rowsRead(func() { one(w.store.BrowseLanes(w.ctx, w.tenant, named, most))(t) }) {
+		for name, n := range w.rowsRead(func() { one(w.store.BrowsePartitions(w.ctx, w.tenant, named, most))(t) }) {
 			if n > 50 {
 				t.Errorf("%s: read %d rows of %s for one partition", plans, n, name)
 			}

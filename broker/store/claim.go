@@ -271,7 +271,7 @@ func (b *claimBundle) write(c *call, leaseAsync bool) {
 	c.int8s(n, func(i int) int64 { return int64(pop(i).MaxPartitions) })
 	c.bools(n, func(i int) bool { return pop(i).AutoAck })
 	c.bools(n, func(i int) bool { return pop(i).Conflate })
-	m, gate := len(b.slots), func(i int) Gate { return b.claims[b.slots[i].claim].gate(b.slots[i].candidate) }
+	m, gate := len(b.slots), func(i int) DeliveryOptions { return b.claims[b.slots[i].claim].gate(b.slots[i].candidate) }
 	c.int4s(m, func(i int) int32 { return b.wish[i] })
 	c.int8s(m, func(i int) int64 { return b.claims[b.slots[i].claim].Candidates[b.slots[i].candidate] })
 	c.int8s(m, func(i int) int64 { return gate(i).Lease.Milliseconds() })

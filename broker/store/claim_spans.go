@@ -192,7 +192,7 @@ func (r *spanRows) finishesJobs() bool {
 // write puts the routine's parameters into c. With a lockTimeout of 0, it skips locked cursors.
 func (r *spanRows) write(c *call, leaseAsync bool, lockTimeout time.Duration) {
 	n, pop := len(r.runs), func(i int) *Claim { return &r.b.claims[r.runs[i].terms.claim] }
-	gate := func(i int) Gate { return pop(i).gate(r.runs[i].terms.candidate) }
+	gate := func(i int) DeliveryOptions { return pop(i).gate(r.runs[i].terms.candidate) }
 	c.int4s(n, func(i int) int32 {
 		if r.runs[i].completes {
 			return -1 // no pop, so it never counts as served

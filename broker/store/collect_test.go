@@ -27,13 +27,13 @@ func allPartitions(ctx context.Context, s *Store, q *Queue) (all []PartitionDeta
 	return all, err
 }
 
-func allGroupLanes(ctx context.Context, s *Store, tenant uuid.UUID, group string) (all []Lane, err error) {
-	err = s.EachGroupLane(ctx, tenant, group, "", wire.Page{}, func(l *Lane) { all = append(all, *l) })
+func allGroupLanes(ctx context.Context, s *Store, tenant uuid.UUID, group string) (all []GroupPartition, err error) {
+	err = s.EachGroupPartition(ctx, tenant, group, "", wire.Page{}, func(l *GroupPartition) { all = append(all, *l) })
 	return all, err
 }
 
-func allLaggingLanes(ctx context.Context, s *Store, tenant uuid.UUID, least time.Duration) (all []Lane, err error) {
-	err = s.EachLaggingLane(ctx, tenant, least, wire.Page{}, func(l *Lane) { all = append(all, *l) })
+func allLaggingLanes(ctx context.Context, s *Store, tenant uuid.UUID, least time.Duration) (all []GroupPartition, err error) {
+	err = s.EachLaggingPartition(ctx, tenant, least, wire.Page{}, func(l *GroupPartition) { all = append(all, *l) })
 	return all, err
 }
 

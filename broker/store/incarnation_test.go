@@ -38,7 +38,7 @@ func TestAPartitionOfAnotherQueueIsMissing(t *testing.T) {
 			{"leased", func(*Claim) {}},
 			{"leased in the short way", func(c *Claim) { c.MaxPartitions = 1 }},
 			{"at most once", func(c *Claim) { c.AutoAck = true }},
-			{"with gates", func(c *Claim) { c.Gates = []Gate{{Of: c.Of, Lease: c.Lease}}; c.Of = Origin{} }},
+			{"with gates", func(c *Claim) { c.Options = []DeliveryOptions{{Of: c.Of, Lease: c.Lease}}; c.Of = Origin{} }},
 		} {
 			c := w.claim(rule+how.name, mine)
 			c.Of = tc.of
@@ -102,7 +102,7 @@ func TestIdsOfAnotherIncarnationAreNotUsed(t *testing.T) {
 	for rule, err := range map[string]error{
 		"bytes by key":     second(w.store.Blobs(w.ctx, w.tenant, incarnation+1, []SegmentKey{{l.id, 0}})),
 		"bytes by address": second(w.store.Segments(w.ctx, w.tenant, incarnation+1, []SegmentAddress{{l.id, 0}})),
-		"a message":        second(w.store.Message(w.ctx, &BrowseLane{ID: l.id, Incarnation: incarnation + 1}, txn(0))),
+		"a message":        second(w.store.Message(w.ctx, &BrowsePartition{ID: l.id, Incarnation: incarnation + 1}, txn(0))),
 		"partitions":       second(allPartitions(w.ctx, w.store, &Queue{ID: w.id, Incarnation: incarnation + 1})),
 		"activity":         w.store.EachPartitionActivity(w.ctx, &Queue{ID: w.id, Incarnation: incarnation + 1}, nil),
 		"depth":            second(depthOf(w.ctx, w.store, &Queue{ID: w.id, Tenant: w.tenant, Name: w.queue, Incarnation: incarnation + 1}, "g")),
@@ -121,8 +121,8 @@ func TestIdsOfAnotherIncarnationAreNotUsed(t *testing.T) {
 	for rule, got := range map[string]Incarnation{
 		"a partition": one(w.store.Lookup(w.ctx, w.tenant, []Pair{{w.queue, "a"}}))(t)[0].Incarnation,
 		"a queue":     one(w.store.LookupQueue(w.ctx, w.tenant, w.queue))(t).Incarnation,
-		"a lane":      one(w.store.Lane(w.ctx, w.tenant, l.uid))(t).Incarnation,
-		"lanes":       one(w.store.BrowseLanes(w.ctx, w.tenant, BrowseFilter{Queue: w.queue, Before: w.now()}, 10))(t)[0].Incarnation,
+		"a lane":      one(w.store.BrowsePartition(w.ctx, w.tenant, l.uid))(t).Incarnation,
+		"lanes":       one(w.store.BrowsePartitions(w.ctx, w.tenant, BrowseFilter{Queue: w.queue, Before: w.now()}, 10))(t)[0].Incarnation,
 		"a segment":   one(w.store.Blobs(w.ctx, w.tenant, incarnation, []SegmentKey{{l.id, 0}}))(t)[0].Incarnation,
 		"segments":    one(w.store.Segments(w.ctx, w.tenant, incarnation, []SegmentAddress{{l.id, 0}}))(t)[0].Incarnation,
 		"a range": one(w.store.FetchRanges(w.ctx, w.tenant, []wire.FetchEntry{{Queue: w.queue, Partition: "a", MaxBytes: 1}},

@@ -107,8 +107,8 @@ type Group struct {
 	RateLimitedSeconds int64 // how much lower LagSeconds would be without the partitions at the rate limit
 }
 
-// Lane is a partition as one group sees it.
-type Lane struct {
+// GroupPartition is a partition as one group sees it.
+type GroupPartition struct {
 	Queue, Group string
 	Conflation   bool
 	PartitionID  uuid.UUID

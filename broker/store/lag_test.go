@@ -64,11 +64,11 @@ func TestLagOfGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantLanes := []Lane{
+	wantLanes := []GroupPartition{
 		{Queue: "orders", Group: "g", PartitionID: a.uid, Partition: "a", HasCursor: true, Worker: lease.Worker, Leases: 1, Pending: 6, Since: start.Add(10 * time.Minute), LagSeconds: 3000},
 		{Queue: "orders", Group: "g", PartitionID: b.uid, Partition: "b", Pending: 1, Since: start.Add(50 * time.Minute), LagSeconds: 600},
 	}
-	laneAbout := append(about, cmpopts.IgnoreFields(Lane{}, "Acquired"), cmpopts.EquateApproxTime(time.Millisecond))
+	laneAbout := append(about, cmpopts.IgnoreFields(GroupPartition{}, "Acquired"), cmpopts.EquateApproxTime(time.Millisecond))
 	if d := cmp.Diff(wantLanes, lanes, laneAbout); d != "" {
 		t.Error(d)
 	}

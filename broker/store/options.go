@@ -12,7 +12,7 @@ type Option func(*options)
 type options struct {
 	leaseAsync        bool
 	requireScheduling bool
-	wide              *fair.Places[uuid.UUID] // a slot per wide scan that may run at once
+	wide              *fair.Semaphore[uuid.UUID] // a slot per wide scan that may run at once
 }
 
 // maxWideScans bounds the acknowledgements that read far more of the hash sidecar than their batch: they are answered,
@@ -20,7 +20,7 @@ type options struct {
 const maxWideScans = 2
 
 func defaultOptions() options {
-	return options{wide: fair.NewPlaces[uuid.UUID](maxWideScans, 1, fair.NoLimit, nil)}
+	return options{wide: fair.NewSemaphore[uuid.UUID](maxWideScans, 1, fair.NoLimit, nil)}
 }
 
 // RequireScheduling is for the store of a broker. It refuses every call whose context does not come from that broker's

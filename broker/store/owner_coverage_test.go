@@ -34,7 +34,7 @@ var needNoOwnerProbe = []string{
 	// No parameter is the id of a queue or partition.
 	ackCompletedCall.sql, ackCall.sql, ackSpansCall.sql, framesCall.sql, setLockTimeoutCall.sql, deadLetterHead, forceDeadLetterHead,
 	provision, changes, names, seekGroup, sqlRegister, sqlRegisterScope, sqlSeedNext, recordDefaultPoll, saveIdlePolls,
-	blockedPartitions, browseLanes, listJobs, delayedJobs, removedReplays, searchSegments, sqlFetchRanges, sqlChanged, sqlLiveness,
+	blockedPartitions, browsePartitions, listJobs, delayedJobs, removedReplays, searchSegments, sqlFetchRanges, sqlChanged, sqlLiveness,
 	laggingLanes, groupLanes, listQueues, queuesAfter, listPartitions, idlePartitionCounts, partitionGrowth, inventory, tenantHasRows,
 	writeMinute, purge, historyOfQueues, historyOfTenant, historyOfCell, workloadOfTenant, workloadOfCell, processHistory,
 	lockKafkaGroup, findKafkaOffsets, commitKafkaOffsets, advanceKafkaOffsets.sql, deleteKafkaRecords,

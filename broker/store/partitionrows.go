@@ -33,21 +33,21 @@ func (s *Store) EachPartitionActivity(ctx context.Context, q *Queue, each func(*
 	return err
 }
 
-// EachLaggingLane calls each for a page of the partitions where a group has had something pending for at least that long, the oldest
+// EachLaggingPartition calls each for a page of the partitions where a group has had something pending for at least that long, the oldest
 // first. A limit of 0 means all.
-func (s *Store) EachLaggingLane(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page, each func(*Lane)) error {
+func (s *Store) EachLaggingPartition(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page, each func(*GroupPartition)) error {
 	return s.eachLane(ctx, "list lagging groups", laggingLanes, each, tenant, nil, int64(least/time.Second), limitOf(page), page.Offset)
 }
 
-// EachGroupLane calls each for a page of a group's partitions by queue and partition, on one queue or, with "", on all. A limit of 0
+// EachGroupPartition calls each for a page of a group's partitions by queue and partition, on one queue or, with "", on all. A limit of 0
 // means all. An unknown group has none.
-func (s *Store) EachGroupLane(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page, each func(*Lane)) error {
+func (s *Store) EachGroupPartition(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page, each func(*GroupPartition)) error {
 	return s.eachLane(ctx, "read group", groupLanes, each, tenant, group, orNull(queue), limitOf(page), page.Offset)
 }
 
-func (s *Store) eachLane(ctx context.Context, op, sql string, each func(*Lane), args ...any) error {
+func (s *Store) eachLane(ctx context.Context, op, sql string, each func(*GroupPartition), args ...any) error {
 	return s.query(ctx, op, sql, args, func(rows pgx.Rows) error {
-		var l Lane
+		var l GroupPartition
 		var worker uuid.NullUUID
 		var acquired, since, retry *time.Time
 		err := rows.Scan(&l.Queue, &l.Group, &l.Conflation, &l.PartitionID, &l.Partition, &l.HasCursor, &l.Consumed,

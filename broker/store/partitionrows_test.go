@@ -1,5 +1,5 @@
 package store
 
 func init() {
-	readers = append(readers, "EachGroupLane", "EachLaggingLane", "EachPartitionActivity", "EachPartitionSummary", "KafkaActivity")
+	readers = append(readers, "EachGroupPartition", "EachLaggingPartition", "EachPartitionActivity", "EachPartitionSummary", "KafkaActivity")
 }

@@ -105,7 +105,7 @@ func TestAConflatingPopObeysTheDelay(t *testing.T) {
 	w.push(l, 2, 2, 2)
 	w.exec("UPDATE queen.log_segments SET created_at = created_at - interval '1 hour' WHERE partition_id = $1 AND base_offset < 4", l.id)
 	c := w.claim("g", l)
-	c.Conflate, c.Gates = true, []Gate{{Lease: time.Minute, Delay: 10 * time.Minute}}
+	c.Conflate, c.Options = true, []DeliveryOptions{{Lease: time.Minute, Delay: 10 * time.Minute}}
 	got := w.pop(c)[0]
 	if got.Status != ClaimTook || got.Through != 3 || got.Skipped != 3 || len(got.Segments) != 1 || got.Segments[0].Base != 2 {
 		t.Errorf("%+v", got)

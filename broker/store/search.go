@@ -125,7 +125,7 @@ func (s *Store) SegmentAt(ctx context.Context, tenant uuid.UUID, partition, offs
 
 // MessageAt returns the message at an offset of the partition, or nil. Unlike Message, it works for as long as the message
 // is retained.
-func (s *Store) MessageAt(ctx context.Context, l *BrowseLane, offset int64) (*StoredMessage, error) {
+func (s *Store) MessageAt(ctx context.Context, l *BrowsePartition, offset int64) (*StoredMessage, error) {
 	g, err := s.SegmentAt(ctx, l.Queue.Tenant, l.ID, offset)
 	if err != nil || g == nil || g.PartitionUID != l.UID {
 		return nil, err

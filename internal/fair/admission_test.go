@@ -11,7 +11,7 @@ import (
 // admissionRun is a fair queue that finishes 100 requests a second, behind an Admission. It runs on synctest's clock.
 type admissionRun struct {
 	admission *Admission[int]
-	server    *Places[int]
+	server    *Semaphore[int]
 	requests  sync.WaitGroup
 
 	mu          sync.Mutex
@@ -21,7 +21,7 @@ type admissionRun struct {
 
 func newAdmissionRun() *admissionRun {
 	usual := func(int) Weight { return Usual }
-	return &admissionRun{admission: NewAdmission(usual), server: NewPlaces(1, 1, 1<<20, usual), retryAfters: map[int][]time.Duration{}}
+	return &admissionRun{admission: NewAdmission(usual), server: NewSemaphore(1, 1, 1<<20, usual), retryAfters: map[int][]time.Duration{}}
 }
 
 func (r *admissionRun) offer(owner, perSecond, seconds int) {

@@ -90,10 +90,10 @@ func (b *Bytes[K]) Resize(owner K, from, to int64) {
 }
 
 // Stats returns the free bytes and the waiters. Refused counts the waits that failed, Turns those that succeeded.
-func (b *Bytes[K]) Stats() PlacesStats {
+func (b *Bytes[K]) Stats() SemaphoreStats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := PlacesStats{Free: int(b.limit - b.used), Refused: b.refused, Turns: b.turns}
+	s := SemaphoreStats{Free: int(b.limit - b.used), Refused: b.refused, Turns: b.turns}
 	for q, waiters := range b.waiters {
 		s.Waiting += len(waiters)
 		if q.small || b.waiters[byteQueue[K]{q.owner, true}] == nil {

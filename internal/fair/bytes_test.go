@@ -41,7 +41,7 @@ func TestBytesServeAnOversizedNewcomerBeforeBusyOwners(t *testing.T) {
 			t.Error("the newcomer was not served")
 		}
 		b.Resize("new", 1000, 0)
-		if got, want := b.Stats(), (PlacesStats{Free: 68, Refused: 1, Turns: 1}); got != want {
+		if got, want := b.Stats(), (SemaphoreStats{Free: 68, Refused: 1, Turns: 1}); got != want {
 			t.Errorf("%+v, want %+v", got, want)
 		}
 	})

@@ -1,5 +1,5 @@
 // Package fair divides scarce resources among tenants. Queue serves them by deficit round robin (Shreedhar and Varghese,
-// 1995), and Budget bounds what each may have queued. Places is a fair semaphore, Bytes a weighted one, and Scheduler shares
+// 1995), and Budget bounds what each may have queued. Semaphore divides slots, Bytes memory, and Scheduler shares
 // a resource whose cost is known only afterwards. Admission refuses work that would wait too long. Map is a cache or buffer
 // that evicts from its largest owner, which it finds with a Heap.
 //

@@ -241,10 +241,10 @@ func (t *Turn[K]) End() {
 
 // Stats returns the free turns and the waiters. Refused counts the callers that got no turn, Turns those that got one
 // after waiting.
-func (s *Scheduler[K]) Stats() PlacesStats {
+func (s *Scheduler[K]) Stats() SemaphoreStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return PlacesStats{
+	return SemaphoreStats{
 		Free: s.limits.Total - s.running[quick] - s.running[slow], Waiting: int(s.budget.Used()), Owners: len(s.queued),
 		Refused: s.budget.Refused() + s.expired, Turns: s.waited,
 	}

@@ -138,7 +138,7 @@ func TestSchedulerForgetsWaitersThatGiveUpAndIdleOwners(t *testing.T) {
 		close(quit)
 		synctest.Wait()
 		held.End()
-		if got, want := s.Stats(), (PlacesStats{Free: 1, Refused: 5}); got != want {
+		if got, want := s.Stats(), (SemaphoreStats{Free: 1, Refused: 5}); got != want {
 			t.Errorf("%+v, want %+v", got, want)
 		}
 		time.Sleep(2 * forgetAfter)

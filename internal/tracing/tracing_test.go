@@ -190,36 +190,36 @@ func TestARoundTripIsInEachTraceItServes(t *testing.T) {
 	t.Parallel()
 	w := setup(t, Config{Ratio: 1}, &collector{})
 	off := setup(t, Config{Ratio: 0}, &collector{})
-	var trip Trip
+	var trip SharedCall
 	var requests []Span
-	const riders = 3 * compareAll // so that both ways to tell them apart are used
-	for i := range riders {
+	const sampled = 3 * compareAll // so that both ways to tell them apart are used
+	for i := range sampled {
 		s := w.Serve(fmt.Sprint("request ", i), time.Now(), nil, false)
 		requests = append(requests, s)
-		for range 3 { // a request with several partitions boards once
-			trip.Board(s)
-			trip.Board(requests[0])
+		for range 3 { // a request with several partitions is added once
+			trip.AddRequest(s)
+			trip.AddRequest(requests[0])
 		}
 	}
-	trip.Board(Span{})
-	trip.Board(off.Serve("unsampled", time.Now(), nil, false))
+	trip.AddRequest(Span{})
+	trip.AddRequest(off.Serve("unsampled", time.Now(), nil, false))
 	began := time.Now().Add(-time.Second)
-	trip.End("push", began, Cargo{Requests: riders + 2, Items: 99, Lanes: 7}, "")
+	trip.End("push", began, CallSize{Requests: sampled + 2, Items: 99, Partitions: 7}, "")
 	if !trip.Empty() {
 		t.Error("the trip is not empty after its end")
 	}
-	trip.Board(requests[1])
-	trip.End("ack", began, Cargo{Requests: 1, Items: 1}, "internal")
-	trip.Board(requests[1])
+	trip.AddRequest(requests[1])
+	trip.End("ack", began, CallSize{Requests: 1, Items: 1}, "internal")
+	trip.AddRequest(requests[1])
 	trip.Drop()
-	trip.End("lost", began, Cargo{}, "")
+	trip.End("lost", began, CallSize{}, "")
 	for _, s := range requests {
 		s.End()
 	}
 	w.stop()
 	got := w.named("push")
-	if len(got) != riders {
-		t.Fatalf("%d spans of the trip, want %d", len(got), riders)
+	if len(got) != sampled {
+		t.Fatalf("%d spans of the trip, want %d", len(got), sampled)
 	}
 	linked := map[trace.SpanID]int{}
 	for i, s := range got {
@@ -227,7 +227,7 @@ func TestARoundTripIsInEachTraceItServes(t *testing.T) {
 		if s.Parent().SpanID() != of.SpanID() || s.SpanContext().TraceID() != of.TraceID() || !s.StartTime().Equal(began) || s.SpanKind() != Client {
 			t.Errorf("span %d: %+v below %+v", i, s.SpanContext(), s.Parent())
 		}
-		for _, want := range []attribute.KeyValue{attribute.Int("queengate.fused.requests", riders+2), attribute.Int("queengate.fused.items", 99), attribute.Int("queengate.fused.partitions", 7)} {
+		for _, want := range []attribute.KeyValue{attribute.Int("queengate.fused.requests", sampled+2), attribute.Int("queengate.fused.items", 99), attribute.Int("queengate.fused.partitions", 7)} {
 			if !slices.Contains(s.Attributes(), want) {
 				t.Errorf("span %d has no %v in %v", i, want, s.Attributes())
 			}
@@ -240,7 +240,7 @@ func TestARoundTripIsInEachTraceItServes(t *testing.T) {
 		}
 	}
 	for i, s := range requests {
-		if linked[s.s.SpanContext().SpanID()] != riders-1 {
+		if linked[s.s.SpanContext().SpanID()] != sampled-1 {
 			t.Errorf("request %d is linked to %d times", i, linked[s.s.SpanContext().SpanID()])
 		}
 	}
@@ -252,11 +252,11 @@ func TestARoundTripIsInEachTraceItServes(t *testing.T) {
 func TestACrowdsLinksAreBounded(t *testing.T) {
 	t.Parallel()
 	w := setup(t, Config{Ratio: 1}, &collector{})
-	var trip Trip
+	var trip SharedCall
 	for range 4 * maxLinks {
-		trip.Board(w.Serve("r", time.Now(), nil, false))
+		trip.AddRequest(w.Serve("r", time.Now(), nil, false))
 	}
-	trip.End("push", time.Now(), Cargo{}, "")
+	trip.End("push", time.Now(), CallSize{}, "")
 	w.stop()
 	for _, s := range w.named("push") {
 		if len(s.Links()) != maxLinks {
@@ -376,20 +376,20 @@ func TestConfig(t *testing.T) {
 func TestOffCostsNothing(t *testing.T) {
 	var off *Tracer
 	unsampled := setup(t, Config{Ratio: 0}, &collector{}).Serve("r", time.Now(), nil, false)
-	var trip Trip
+	var trip SharedCall
 	header := []byte(caller)
 	room := make([]byte, 0, 64)
 	for name, s := range map[string]Span{"off": off.Serve("r", time.Now(), header, true), "not sampled": unsampled} {
 		n := testing.AllocsPerRun(100, func() {
 			_ = off.Serve("r", time.Time{}, header, true)
 			c := s.Child("admission", Internal)
-			c.EndTrip(Cargo{}, "")
+			c.EndCall(CallSize{}, "")
 			c.End()
 			_ = c.AppendTraceparent(room)
 			_ = s.TraceID() + s.SpanID()
 			s.Fail("internal")
-			trip.Board(s)
-			trip.End("push", time.Time{}, Cargo{}, "")
+			trip.AddRequest(s)
+			trip.End("push", time.Time{}, CallSize{}, "")
 			s.End()
 		})
 		if n != 0 {
@@ -405,7 +405,7 @@ func BenchmarkRequest(b *testing.B) {
 			if cfg != nil {
 				tr = setup(b, *cfg, &collector{}).Tracer
 			}
-			var trip Trip
+			var trip SharedCall
 			room := make([]byte, 0, 64)
 			b.ReportAllocs()
 			for b.Loop() {
@@ -413,8 +413,8 @@ func BenchmarkRequest(b *testing.B) {
 				c := s.Child("upstream", Client)
 				_ = c.AppendTraceparent(room)
 				c.End()
-				trip.Board(s)
-				trip.End("push", time.Time{}, Cargo{}, "")
+				trip.AddRequest(s)
+				trip.End("push", time.Time{}, CallSize{}, "")
 				s.End()
 			}
 		})

@@ -86,9 +86,9 @@ type API struct {
 	openAPI func() ([]byte, error)
 	started time.Time
 	// The database serializes writers. Queueing them here keeps the pool free for readers, and lets tenants take turns.
-	writer *fair.Places[uuid.UUID]
+	writer *fair.Semaphore[uuid.UUID]
 	// readers has a slot for each connection of the pool, so that reads wait by tenant here and not in order of arrival there.
-	readers *fair.Places[uuid.UUID]
+	readers *fair.Semaphore[uuid.UUID]
 	// scrapes has an element for each response with the metrics of all clusters that is in memory.
 	scrapes chan struct{}
 	// budgets maps the id of a console user to a *rate.Limiter.
@@ -111,7 +111,7 @@ type API struct {
 func New(o Options) *API {
 	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: newWriter(), scrapes: make(chan struct{}, maxScrapes)}
 	if o.Pool != nil {
-		a.readers = fair.NewPlaces[uuid.UUID](int(o.Pool.Config().MaxConns), 1, fair.NoLimit, nil)
+		a.readers = fair.NewSemaphore[uuid.UUID](int(o.Pool.Config().MaxConns), 1, fair.NoLimit, nil)
 	}
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)

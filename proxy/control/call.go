@@ -207,7 +207,9 @@ func (c *call) write() (*response, error) {
 	return newResponse(out)
 }
 
-func newWriter() *fair.Places[uuid.UUID] { return fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil) }
+func newWriter() *fair.Semaphore[uuid.UUID] {
+	return fair.NewSemaphore[uuid.UUID](1, 1, fair.NoLimit, nil)
+}
 
 // awaitWriteTurn waits for the tenant's turn, until the request ends. An operator's request has no tenant yet, so all operators share one.
 func (c *call) awaitWriteTurn() bool {

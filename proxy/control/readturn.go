@@ -17,7 +17,7 @@ import (
 // waits for a broker holds none.
 type fairReader struct {
 	pool   querier
-	turns  *fair.Places[uuid.UUID]
+	turns  *fair.Semaphore[uuid.UUID]
 	tenant uuid.UUID
 }
 

@@ -28,7 +28,7 @@ func (p blockedPool) QueryRow(_ context.Context, _ string, args ...any) pgx.Row 
 func TestTenantsTakeTurnsAtReading(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		api, pool := &API{readers: fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil)}, blockedPool{running: make(chan any)}
+		api, pool := &API{readers: fair.NewSemaphore[uuid.UUID](1, 1, fair.NoLimit, nil)}, blockedPool{running: make(chan any)}
 		rt := &route{method: http.MethodGet, handler: noBody(func(c *call) (int, error) { return value[int](c, "", "", c.tenant) })}
 		quiet := uuid.New()
 		tenants := append(slices.Repeat([]uuid.UUID{uuid.New()}, 10), quiet)

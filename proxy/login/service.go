@@ -114,7 +114,7 @@ type Service struct {
 	mux      *http.ServeMux
 
 	secretKeys, flowKeys keyring.Ring // for tenants' providers
-	providerSlots        sync.Map     // of a tenant's id to a *fair.Places
+	providerSlots        sync.Map     // of a tenant's id to a *fair.Semaphore
 	discoveries          sync.Map     // of a tenant's id to a *recentDiscovery
 }
 

@@ -138,8 +138,8 @@ func (r *failureRecorder) RoundTrip(req *http.Request) (resp *http.Response, _ e
 
 // awaitProviderSlot bounds the requests to a tenant's provider. Anyone can cause them, so clients take turns.
 func (s *Service) awaitProviderSlot(ctx context.Context, tenant uuid.UUID, client string) (release func(), err error) {
-	stored, _ := s.providerSlots.LoadOrStore(tenant, fair.NewPlaces[string](maxProviderCalls, 1, maxProviderWaiters, nil))
-	slots := stored.(*fair.Places[string])
+	stored, _ := s.providerSlots.LoadOrStore(tenant, fair.NewSemaphore[string](maxProviderCalls, 1, maxProviderWaiters, nil))
+	slots := stored.(*fair.Semaphore[string])
 	if !slots.Enter(client, 0, maxProviderWait, ctx.Done()) {
 		return nil, errProviderBusy
 	}

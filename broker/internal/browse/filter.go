@@ -10,7 +10,7 @@ import (
 )
 
 // matches applies the page's filter to a message, given the ranges that hold it.
-func (pg *pager) matches(lane *store.BrowseLane, ranges []*joblist.Range) bool {
+func (pg *pager) matches(lane *store.BrowsePartition, ranges []*joblist.Range) bool {
 	if pg.state != "" {
 		return pg.state == joblist.Worst(ranges).State
 	}
@@ -18,7 +18,7 @@ func (pg *pager) matches(lane *store.BrowseLane, ranges []*joblist.Range) bool {
 }
 
 // narrow restricts each partition to the offsets that can match the filter, so that a scan does not have to cross a backlog.
-func (pg *pager) narrow(ctx context.Context, lanes []*store.BrowseLane) error {
+func (pg *pager) narrow(ctx context.Context, lanes []*store.BrowsePartition) error {
 	switch wanted := cmp.Or(pg.state, pg.status); wanted {
 	case statusAny:
 		return nil
@@ -41,7 +41,7 @@ func (pg *pager) narrow(ctx context.Context, lanes []*store.BrowseLane) error {
 }
 
 // narrowTo restricts each partition to the offsets from its first job in a state to its last.
-func (pg *pager) narrowTo(ctx context.Context, lanes []*store.BrowseLane, state string) error {
+func (pg *pager) narrowTo(ctx context.Context, lanes []*store.BrowsePartition, state string) error {
 	windows := windowsOf(lanes)
 	for _, l := range lanes {
 		l.Low, l.High = l.High+1, -1
@@ -51,7 +51,7 @@ func (pg *pager) narrowTo(ctx context.Context, lanes []*store.BrowseLane, state 
 	})
 }
 
-func windowsOf(lanes []*store.BrowseLane) []store.OffsetRange {
+func windowsOf(lanes []*store.BrowsePartition) []store.OffsetRange {
 	windows := make([]store.OffsetRange, len(lanes))
 	for i, l := range lanes {
 		windows[i] = store.OffsetRange{Partition: l.ID, Low: l.Low, High: l.High}
@@ -59,7 +59,7 @@ func windowsOf(lanes []*store.BrowseLane) []store.OffsetRange {
 	return windows
 }
 
-func firstUncommitted(l *store.BrowseLane) int64 {
+func firstUncommitted(l *store.BrowsePartition) int64 {
 	if len(l.Cursors) == 0 {
 		return l.LogStart
 	}

@@ -19,7 +19,7 @@ func (api *API) getMessage(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowseLane) (*store.StoredMessage, *store.Letter, error) {
+	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error) {
 		m, err := api.DB.Message(ctx, lane, at.TransactionID)
 		if err != nil {
 			return nil, nil, err
@@ -39,7 +39,7 @@ func (api *API) getMessageAt(x *httpapi.Exchange) error {
 	if err != nil || offset < 0 {
 		return wire.Errorf(wire.InvalidRequest, "offset must be a whole number, 0 or more")
 	}
-	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowseLane) (*store.StoredMessage, *store.Letter, error) {
+	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error) {
 		m, err := api.DB.MessageAt(ctx, lane, offset)
 		if err != nil {
 			return nil, nil, err
@@ -50,13 +50,13 @@ func (api *API) getMessageAt(x *httpapi.Exchange) error {
 }
 
 // serveMessage responds with the message that find returns, or else with its dead letter.
-func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func(context.Context, *store.BrowseLane) (*store.StoredMessage, *store.Letter, error)) error {
+func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func(context.Context, *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error)) error {
 	if err := x.ReserveResponse(dlq.MaxPageBytes); err != nil {
 		return err
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	lane, err := api.DB.Lane(ctx, x.Caller.Tenant, partition)
+	lane, err := api.DB.BrowsePartition(ctx, x.Caller.Tenant, partition)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 	}
 	o := &lane.Queue.Options
 	var mode browseMode
-	mode.learn([]*store.BrowseLane{lane})
+	mode.learn([]*store.BrowsePartition{lane})
 	config := queueConfig{o.LeaseTime, o.RetryLimit, o.RetryDelay, o.TTL, o.Priority}
 	resp := messageDetail{messageJSON: row.asMessage(), Groups: groups, Mode: mode.summary(), QueueConfig: config}
 	if l != nil {
@@ -125,7 +125,7 @@ type queueConfig struct {
 }
 
 // deadRow presents a dead letter as a message, without reading its segment, which may be gone.
-func (api *API) deadRow(lane *store.BrowseLane, l *store.Letter, withhold bool) messageRow {
+func (api *API) deadRow(lane *store.BrowsePartition, l *store.Letter, withhold bool) messageRow {
 	return messageRow{
 		lane: lane, state: deliveryStatus{status: statusDead}, job: deadState(l), id: l.MessageID, transactionID: l.TransactionID, offset: l.Offset,
 		base: l.Offset, created: l.CreatedAt, view: api.Payloads.ViewDeadLetter(lane.Queue.Tenant, l, withhold), retries: l.RetryCount,
@@ -169,7 +169,7 @@ func (api *API) listDeadMessages(x *httpapi.Exchange, f *store.BrowseFilter, cur
 		if lane == nil {
 			continue // deleted meanwhile, and the dead letter with it
 		}
-		list.mode.learn([]*store.BrowseLane{lane})
+		list.mode.learn([]*store.BrowsePartition{lane})
 		o := &lane.Queue.Options
 		if f.Namespace != "" && f.Namespace != o.Namespace || f.Task != "" && f.Task != o.Task {
 			continue

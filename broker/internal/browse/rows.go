@@ -46,7 +46,7 @@ func showRows[T any](x *httpapi.Exchange, rows []messageRow, preview int, conver
 
 // messageRow is a message as browsing shows it.
 type messageRow struct {
-	lane          *store.BrowseLane
+	lane          *store.BrowsePartition
 	state         deliveryStatus
 	job           wire.JobState
 	id            uuid.UUID

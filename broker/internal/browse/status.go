@@ -20,12 +20,12 @@ type deliveryStatus struct {
 }
 
 // decidesStatus reports whether a reader counts for the status. The default group does only if it is the only reader.
-func decidesStatus(l *store.BrowseLane, group string) bool {
+func decidesStatus(l *store.BrowsePartition, group string) bool {
 	return group != wire.QueueModeGroup || len(l.Cursors) <= 1
 }
 
 // statusOf maps the ranges that hold a message to its status.
-func statusOf(l *store.BrowseLane, ranges []*joblist.Range) deliveryStatus {
+func statusOf(l *store.BrowsePartition, ranges []*joblist.Range) deliveryStatus {
 	s := deliveryStatus{status: statusCompleted, groups: len(l.Cursors)}
 	if slices.ContainsFunc(l.Cursors, func(c store.BrowseCursor) bool { return c.Group == wire.QueueModeGroup }) {
 		s.queueStatus, s.groups = statusCompleted, s.groups-1
@@ -63,7 +63,7 @@ type browseMode struct {
 	groups map[string]struct{}
 }
 
-func (m *browseMode) learn(lanes []*store.BrowseLane) {
+func (m *browseMode) learn(lanes []*store.BrowsePartition) {
 	for _, l := range lanes {
 		for _, c := range l.Cursors {
 			if c.Group == wire.QueueModeGroup {

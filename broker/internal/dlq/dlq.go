@@ -21,8 +21,8 @@ import (
 // Store is the part of the message store that this package uses.
 type Store interface {
 	Lookup(ctx context.Context, tenant uuid.UUID, pairs []store.Pair) ([]store.Partition, error)
-	Lane(ctx context.Context, tenant, uid uuid.UUID) (*store.BrowseLane, error)
-	Message(ctx context.Context, l *store.BrowseLane, transactionID string) (*store.StoredMessage, error)
+	BrowsePartition(ctx context.Context, tenant, uid uuid.UUID) (*store.BrowsePartition, error)
+	Message(ctx context.Context, l *store.BrowsePartition, transactionID string) (*store.StoredMessage, error)
 	Letters(ctx context.Context, tenant uuid.UUID, f store.LetterFilter, after store.LetterKey, limit, skip, maxBytes int) (page []store.Letter, more bool, err error)
 	LettersByID(ctx context.Context, tenant uuid.UUID, ids []uuid.UUID) ([]store.Letter, error)
 	Letter(ctx context.Context, tenant, id uuid.UUID) (*store.Letter, error)
@@ -45,8 +45,8 @@ type Store interface {
 	ReleaseRedrive(ctx context.Context, r *store.Redrive) error
 	FinishRedrive(ctx context.Context, r *store.Redrive, state store.RedriveState, reason string) error
 	Sidecar(ctx context.Context, read store.SidecarRead, each func(store.SidecarRow)) (store.Watermark, error)
-	MessageAt(ctx context.Context, l *store.BrowseLane, offset int64) (*store.StoredMessage, error)
-	Deliveries(ctx context.Context, l *store.BrowseLane, offset int64) (map[string]wire.Delivery, error)
+	MessageAt(ctx context.Context, l *store.BrowsePartition, offset int64) (*store.StoredMessage, error)
+	Deliveries(ctx context.Context, l *store.BrowsePartition, offset int64) (map[string]wire.Delivery, error)
 	DeleteLetter(ctx context.Context, tenant, partition uuid.UUID, transactionID, group string, id uuid.UUID) (deleted int64, err error)
 	ForceDeadLetterHead(ctx context.Context, tenant uuid.UUID, m *store.StoredMessage, group, reason string) (store.HeadVerdict, error)
 }

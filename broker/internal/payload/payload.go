@@ -146,7 +146,7 @@ func (s *View) Shorten(n int) {
 func (s *View) Available() bool { return s.Payload != nil || s.size > 0 }
 
 // View prepares a message's payload for display, or withholds it.
-func (c *Cipher) View(lane *store.BrowseLane, f *segment.Frame, withhold bool) View {
+func (c *Cipher) View(lane *store.BrowsePartition, f *segment.Frame, withhold bool) View {
 	if withhold {
 		return View{encrypted: f.Encrypted, withheld: true}
 	}

@@ -26,8 +26,8 @@ const (
 // concurrent use.
 type Recorder struct {
 	pool       pg.Pool
-	previewing *fair.Places[uuid.UUID]
-	charting   *fair.Places[uuid.UUID]
+	previewing *fair.Semaphore[uuid.UUID]
+	charting   *fair.Semaphore[uuid.UUID]
 
 	mu     sync.Mutex
 	active []*Tracker
@@ -40,7 +40,7 @@ type Recorder struct {
 
 // NewRecorder returns a Recorder. Its owner calls FlushDue and Compact regularly.
 func NewRecorder(pool *pgxpool.Pool) *Recorder {
-	oneAtATime := func() *fair.Places[uuid.UUID] { return fair.NewPlaces[uuid.UUID](1, 1, fair.NoLimit, nil) }
+	oneAtATime := func() *fair.Semaphore[uuid.UUID] { return fair.NewSemaphore[uuid.UUID](1, 1, fair.NoLimit, nil) }
 	return &Recorder{pool: pg.Wrap(pool), previewing: oneAtATime(), charting: oneAtATime(), flushing: semaphore.NewWeighted(1)}
 }
 

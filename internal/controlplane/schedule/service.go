@@ -40,7 +40,7 @@ type Service struct {
 	pool     pg.Pool
 	keys     keyring.Ring
 	keyID    int64 // of the key that encrypts
-	requests *fair.Places[uuid.UUID]
+	requests *fair.Semaphore[uuid.UUID]
 }
 
 // New returns a Service on the control database. The first storage key encrypts payloads, and all decrypt.
@@ -52,7 +52,7 @@ func New(log *slog.Logger, pool *pgxpool.Pool, storageKeys [][]byte) (*Service, 
 	fingerprint := sha256.Sum256(append([]byte("queengate schedule key id 1"), storageKeys[0]...))
 	return &Service{
 		log: log, pool: pg.Wrap(pool), keys: keys, keyID: int64(binary.BigEndian.Uint64(fingerprint[:])),
-		requests: fair.NewPlaces[uuid.UUID](requestConnections, 1, maxWaitingRequests, nil),
+		requests: fair.NewSemaphore[uuid.UUID](requestConnections, 1, maxWaitingRequests, nil),
 	}, nil
 }
 

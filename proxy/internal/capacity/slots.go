@@ -21,8 +21,8 @@ const (
 )
 
 // newSlots returns the slots of one cell. Its waiting requests hold at most half of the gateway's connections.
-func (t *Tracker) newSlots() *fair.Places[uuid.UUID] {
-	return fair.NewPlaces(t.cfg.MaxInFlight, int(priorities), int64(t.cfg.MaxConns/2/int(priorities)), t.weight)
+func (t *Tracker) newSlots() *fair.Semaphore[uuid.UUID] {
+	return fair.NewSemaphore(t.cfg.MaxInFlight, int(priorities), int64(t.cfg.MaxConns/2/int(priorities)), t.weight)
 }
 
 // Admit refuses a request with PriorityPush that would wait too long for a slot, and returns when to retry it.
@@ -63,7 +63,7 @@ func (c *Cluster) enterAdmitted(d time.Duration, quit <-chan struct{}) bool {
 func (c *Cluster) LeaveSlot() { c.Cell.Slots.Leave() }
 
 // SlotStats sums the slots of all cells.
-func (t *Tracker) SlotStats() (inFlight int, sum fair.PlacesStats) {
+func (t *Tracker) SlotStats() (inFlight int, sum fair.SemaphoreStats) {
 	for _, cell := range t.cells.Range {
 		s := cell.(*Cell).Slots.Stats()
 		inFlight += t.cfg.MaxInFlight - s.Free

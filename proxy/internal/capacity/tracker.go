@@ -59,7 +59,7 @@ func (c *Cluster) TouchRead(now time.Time) {
 // Cell is what the requests for one cell use of this gateway. Requests pile up when a cell hangs, so everything that they
 // hold while they wait is bounded per cell. Safe for concurrent use.
 type Cell struct {
-	Slots *fair.Places[uuid.UUID] // a fair semaphore of requests in flight
+	Slots *fair.Semaphore[uuid.UUID] // a fair semaphore of requests in flight
 
 	admission *fair.Admission[uuid.UUID] // of the requests with PriorityPush, to Slots
 	tracker   *Tracker

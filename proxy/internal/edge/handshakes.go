@@ -14,9 +14,9 @@ import (
 // maxHandshakeTurn ends the turn of a handshake that is not computing, such as one that waits for its certificate.
 const maxHandshakeTurn = 5 * time.Millisecond
 
-func newHandshakeTurns(maxConns int) *fair.Places[netip.Addr] {
+func newHandshakeTurns(maxConns int) *fair.Semaphore[netip.Addr] {
 	turns := max(1, min(runtime.NumCPU(), runtime.GOMAXPROCS(0)*3/4)) // the other processors keep serving requests
-	return fair.NewPlaces(turns, 1, 2*int64(maxConns), func(netip.Addr) fair.Weight { return fair.Usual })
+	return fair.NewSemaphore(turns, 1, 2*int64(maxConns), func(netip.Addr) fair.Weight { return fair.Usual })
 }
 
 // WithHandshakeTurns returns a copy of c whose handshakes compute in turns, in rotation by client address.

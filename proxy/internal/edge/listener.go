@@ -34,7 +34,7 @@ type Acceptor struct {
 	proxies trustedProxies
 	limits  *connLimits
 
-	handshakes *fair.Places[netip.Addr]
+	handshakes *fair.Semaphore[netip.Addr]
 }
 
 // NewAcceptor returns an Acceptor without listeners.

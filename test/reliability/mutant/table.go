@@ -345,7 +345,7 @@ var All = append([]Mutant{
 	},
 	{
 		"of a full gateway the first comes first",
-		edit("internal/fair/places.go", "	c.queue.Push(owner, v)", "	var all K\n	c.queue.Push(all, v)"),
+		edit("internal/fair/semaphore.go", "	c.queue.Push(owner, v)", "	var all K\n	c.queue.Push(all, v)"),
 		Kill{Run: []string{
 			"-workloads", "G6-turns", "-nemeses", "none", "-brokers", "1", "-gateways", "2", "-quota", "exact", "-load", "10s", "-far", "20ms",
 			"-setting", "QUEENGATE_GATEWAY_MAX_IN_FLIGHT=8",

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Places is a fair semaphore. When all its slots are taken, waiters are admitted by priority class, and within a class
-// round-robin by owner. Use NewPlaces. Safe for concurrent use.
-type Places[K comparable] struct {
+// Semaphore is a fair semaphore. When all its slots are taken, waiters are admitted by priority class, and within a class
+// round-robin by owner. Use NewSemaphore. Safe for concurrent use.
+type Semaphore[K comparable] struct {
 	mu      sync.Mutex // guards all below
 	free    int
 	classes []waitQueue[K]
@@ -26,40 +26,40 @@ type waiter[K comparable] struct {
 	canceled bool
 }
 
-// PlacesStats describes a semaphore. A canceled waiter counts as waiting until it is skipped.
-type PlacesStats struct {
+// SemaphoreStats describes a semaphore. A canceled waiter counts as waiting until it is skipped.
+type SemaphoreStats struct {
 	Free            int
 	Waiting, Owners int    // waiters, and their distinct owners
 	Refused, Turns  uint64 // totals; Turns counts switches from one owner to another
 }
 
-// NewPlaces returns a semaphore of n slots with strict priority classes, of which class 0 is the highest. Each class holds
+// NewSemaphore returns a semaphore of n slots with strict priority classes, of which class 0 is the highest. Each class holds
 // up to maxWaiters, shared among the owners by Budget's rule. For weigh, see New.
-func NewPlaces[K comparable](n, classes int, maxWaiters int64, weigh func(K) Weight) *Places[K] {
-	p := &Places[K]{free: n}
+func NewSemaphore[K comparable](n, classes int, maxWaiters int64, weigh func(K) Weight) *Semaphore[K] {
+	s := &Semaphore[K]{free: n}
 	for range classes {
-		p.classes = append(p.classes, waitQueue[K]{New(1, func(*waiter[K]) int64 { return 1 }, weigh), NewBudget[K](maxWaiters)})
+		s.classes = append(s.classes, waitQueue[K]{New(1, func(*waiter[K]) int64 { return 1 }, weigh), NewBudget[K](maxWaiters)})
 	}
-	return p
+	return s
 }
 
 // Enter acquires a slot, waiting for at most timeout or until quit, which may be nil, is closed. It fails at once if the
 // owner has too many waiters. If it reports true, the caller must call Leave.
-func (p *Places[K]) Enter(owner K, class int, timeout time.Duration, quit <-chan struct{}) bool {
-	p.mu.Lock()
-	if p.free > 0 { // a free slot implies that there are no waiters
-		p.free--
-		p.mu.Unlock()
+func (s *Semaphore[K]) Enter(owner K, class int, timeout time.Duration, quit <-chan struct{}) bool {
+	s.mu.Lock()
+	if s.free > 0 { // a free slot implies that there are no waiters
+		s.free--
+		s.mu.Unlock()
 		return true
 	}
-	c := &p.classes[class]
+	c := &s.classes[class]
 	if !c.budget.Hold(owner, 1) {
-		p.mu.Unlock()
+		s.mu.Unlock()
 		return false
 	}
 	v := &waiter[K]{owner: owner, granted: make(chan struct{})}
 	c.queue.Push(owner, v)
-	p.mu.Unlock()
+	s.mu.Unlock()
 
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -69,8 +69,8 @@ func (p *Places[K]) Enter(owner K, class int, timeout time.Duration, quit <-chan
 	case <-timer.C:
 	case <-quit:
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	select {
 	case <-v.granted: // granted at the last moment
 		return true
@@ -81,15 +81,15 @@ func (p *Places[K]) Enter(owner K, class int, timeout time.Duration, quit <-chan
 }
 
 // Leave releases a slot to the next waiter.
-func (p *Places[K]) Leave() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i := range p.classes {
-		if p.classes[i].admit() {
+func (s *Semaphore[K]) Leave() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.classes {
+		if s.classes[i].admit() {
 			return
 		}
 	}
-	p.free++
+	s.free++
 }
 
 // admit grants a slot to the next waiter. It reports false if the class has none.
@@ -113,15 +113,15 @@ func (c *waitQueue[K]) admit() bool {
 }
 
 // Stats returns the sums over all classes.
-func (p *Places[K]) Stats() PlacesStats {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s := PlacesStats{Free: p.free}
-	for _, c := range p.classes {
-		s.Waiting += int(c.budget.Used())
-		s.Owners += c.budget.Owners()
-		s.Refused += c.budget.Refused()
-		s.Turns += c.queue.Turns()
+func (s *Semaphore[K]) Stats() SemaphoreStats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stats := SemaphoreStats{Free: s.free}
+	for _, c := range s.classes {
+		stats.Waiting += int(c.budget.Used())
+		stats.Owners += c.budget.Owners()
+		stats.Refused += c.budget.Refused()
+		stats.Turns += c.queue.Turns()
 	}
-	return s
+	return stats
 }

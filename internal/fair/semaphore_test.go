@@ -13,7 +13,7 @@ import (
 func TestSemaphoreServesOwnersRoundRobin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := fair.NewPlaces[string](1, 1, 100, nil)
+		p := fair.NewSemaphore[string](1, 1, 100, nil)
 		if !p.Enter("a", 0, 0, nil) {
 			t.Fatal("no place in an empty house")
 		}
@@ -49,7 +49,7 @@ func TestSemaphoreServesOwnersRoundRobin(t *testing.T) {
 func TestTimedOutWaiterIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := fair.NewPlaces[string](1, 1, 100, nil)
+		p := fair.NewSemaphore[string](1, 1, 100, nil)
 		p.Enter("a", 0, 0, nil)
 		if p.Enter("a", 0, time.Second, nil) {
 			t.Fatal("two have the one place")
@@ -71,7 +71,7 @@ func TestTimedOutWaiterIsSkipped(t *testing.T) {
 func TestCanceledWaiterIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := fair.NewPlaces[string](1, 1, 100, nil)
+		p := fair.NewSemaphore[string](1, 1, 100, nil)
 		p.Enter("a", 0, 0, nil)
 		quit := make(chan struct{})
 		entered := make(chan bool, 2)
@@ -93,7 +93,7 @@ func TestCanceledWaiterIsSkipped(t *testing.T) {
 func TestClassesHaveStrictPriority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := fair.NewPlaces[string](1, 3, 100, nil)
+		p := fair.NewSemaphore[string](1, 3, 100, nil)
 		p.Enter("x", 0, 0, nil)
 		var wg sync.WaitGroup
 		var order []string
@@ -119,7 +119,7 @@ func TestClassesHaveStrictPriority(t *testing.T) {
 func TestEachClassHasItsOwnWaiterLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := fair.NewPlaces[string](1, 2, 10, nil)
+		p := fair.NewSemaphore[string](1, 2, 10, nil)
 		p.Enter("a", 0, 0, nil)
 		var wg sync.WaitGroup
 		let := make([]bool, 8)
