@@ -54,11 +54,11 @@ func (p *idlePartitions) update(byQueue map[string]int64, err error, tooLarge bo
 }
 
 // countIdle asks the broker only if a listed queue has more than half of the partitions that it may have.
-func (g *Limiter) countIdle(ctx context.Context, c *plans.Cluster, listed *limit.Registry) (map[string]int64, error) {
+func (lim *Limiter) countIdle(ctx context.Context, c *plans.Cluster, listed *limit.Registry) (map[string]int64, error) {
 	half := *c.Limits.MaxPartitionsPerQueue / 2
 	for _, names := range listed.Queues {
 		if int64(len(names.Partitions)) > half {
-			return g.idle.IdlePartitions(ctx, c, half)
+			return lim.idle.IdlePartitions(ctx, c, half)
 		}
 	}
 	return nil, nil

@@ -49,17 +49,17 @@ type Limiter struct {
 type Option func(*Limiter)
 
 // WithNameLister sets the source of existing queues and partitions. Without one, only brokers enforce their limits.
-func WithNameLister(s NameLister) Option { return func(g *Limiter) { g.lister = s } }
+func WithNameLister(s NameLister) Option { return func(lim *Limiter) { lim.lister = s } }
 
 // WithClock replaces time.Now for loading and saving names and usage.
-func WithClock(now func() time.Time) Option { return func(g *Limiter) { g.clock = now } }
+func WithClock(now func() time.Time) Option { return func(lim *Limiter) { lim.clock = now } }
 
 // WithRegisterer registers the limiter as a collector of metrics. It panics if those metrics are already registered.
-func WithRegisterer(r prometheus.Registerer) Option { return func(g *Limiter) { g.registerer = r } }
+func WithRegisterer(r prometheus.Registerer) Option { return func(lim *Limiter) { lim.registerer = r } }
 
 // NewLimiter returns a limiter. It keeps its balances in memory unless it is given WithFleet.
 func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
-	g := &Limiter{
+	lim := &Limiter{
 		log:     log,
 		name:    newName(),
 		clock:   time.Now,
@@ -67,22 +67,22 @@ func NewLimiter(log *slog.Logger, options ...Option) *Limiter {
 		seed:    maphash.MakeSeed(),
 		metrics: prometheus.NewRegistry(),
 	}
-	g.backend = localBackend{g}
-	g.peers.draining, g.peers.drain = context.WithCancel(context.Background())
-	g.months = monthly.NewSaver(log, g.metrics, g.name, func() time.Time { return g.clock() })
+	lim.backend = localBackend{lim}
+	lim.peers.draining, lim.peers.drain = context.WithCancel(context.Background())
+	lim.months = monthly.NewSaver(log, lim.metrics, lim.name, func() time.Time { return lim.clock() })
 	for _, apply := range options {
-		apply(g)
+		apply(lim)
 	}
-	g.idle, _ = g.lister.(idleCounter)
-	g.registerGauges()
-	if g.registerer != nil {
-		g.registerer.MustRegister(g)
+	lim.idle, _ = lim.lister.(idleCounter)
+	lim.registerGauges()
+	if lim.registerer != nil {
+		lim.registerer.MustRegister(lim)
 	}
-	return g
+	return lim
 }
 
 // Name returns the number that identifies this gateway, for example in saved monthly usage. It is new at each start.
-func (g *Limiter) Name() string { return g.name }
+func (lim *Limiter) Name() string { return lim.name }
 
 // newName returns a random number that is small enough to be exact as a double.
 func newName() string { return strconv.FormatUint(1<<50+rand.Uint64N(1<<50), 10) }
@@ -90,13 +90,13 @@ func newName() string { return strconv.FormatUint(1<<50+rand.Uint64N(1<<50), 10)
 // CheckRequestRate checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes nothing.
 //
 // It returns RateLimited, or QuotaExceeded for a rate of zero. CostMixed is checked like an ack; pass Admit the real cost.
-func (g *Limiter) CheckRequestRate(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
-	t := g.at(now)
-	l := g.open(c, t)
+func (lim *Limiter) CheckRequestRate(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
+	t := lim.at(now)
+	l := lim.open(c, t)
 	defer l.mu.Unlock()
 	d := &l.decision
 	d.begin(&l.acc, c, Request{Cost: cost, Key: key}, true, now, t)
-	err := g.backend.checkRequestRate(l, d)
+	err := lim.backend.checkRequestRate(l, d)
 	report := l.report(err)
 	d.clear()
 	return report, err
@@ -106,21 +106,21 @@ func (g *Limiter) CheckRequestRate(c *plans.Cluster, key *plans.Key, cost wire.C
 // refusal; order.go lists the limits and their errors. It counts no refusal, since the caller may try again: see CountRefusal.
 //
 // It may wait for Redis. Call EnsureLoaded first for a push or a configure, and see Recount for a refusal on counts.
-func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
+func (lim *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
 	// OtherKeys pay first, so that a request which one of them refuses takes nothing from the cluster.
 	var parts *Admission
 	for _, key := range req.OtherKeys {
-		part, report, err := g.admit(c, req.partOf(key), now)
+		part, report, err := lim.admit(c, req.partOf(key), now)
 		if err != nil {
-			g.Refund(parts, now)
+			lim.Refund(parts, now)
 			return nil, report, err
 		}
 		part.parts = parts
 		parts = part
 	}
-	adm, report, err := g.admit(c, req, now)
+	adm, report, err := lim.admit(c, req, now)
 	if err != nil {
-		g.Refund(parts, now)
+		lim.Refund(parts, now)
 		return nil, report, err
 	}
 	adm.parts = parts
@@ -128,20 +128,20 @@ func (g *Limiter) Admit(c *plans.Cluster, req *Request, now time.Time) (*Admissi
 }
 
 // admit is Admit without the request's OtherKeys.
-func (g *Limiter) admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
-	adm, report, err := g.backend.admit(c, *req, now)
+func (lim *Limiter) admit(c *plans.Cluster, req *Request, now time.Time) (*Admission, Report, *wire.Error) {
+	adm, report, err := lim.backend.admit(c, *req, now)
 	if err == nil {
 		return adm, report, nil
 	}
-	instalment := g.completeRefusal(c, req, false, &report, err, now)
+	instalment := lim.completeRefusal(c, req, false, &report, err, now)
 	if instalment != nil {
-		report, err = g.repay(c, instalment, report, err, now)
+		report, err = lim.repay(c, instalment, report, err, now)
 	}
 	return nil, report, err
 }
 
 // decide runs the rules over a locked ledger's current request, commits it if they all pass, and clears d.
-func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
+func (lim *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
 	if err := d.run(0, limitCount); err != nil {
 		report := l.report(err)
 		d.clear()
@@ -155,10 +155,10 @@ func (g *Limiter) decide(l *ledger, d *decision, now time.Time) (*Admission, Rep
 		if !d.req.keyOnly { // the rest of the request still needs its place
 			w.Release(&d.position)
 		}
-		g.redis.writeWaitlist(l, now)
+		lim.redis.writeWaitlist(l, now)
 	}
 	if adm.slots > 0 {
-		g.parked.Add(1)
+		lim.parked.Add(1)
 	}
 	report := l.report(nil)
 	d.clear()
@@ -191,29 +191,29 @@ func (l *ledger) report(refusal *wire.Error) Report {
 }
 
 // at converts a time to the limiter's clock: the nanoseconds since the limiter was created.
-func (g *Limiter) at(now time.Time) int64 { return now.Sub(g.epoch).Nanoseconds() }
+func (lim *Limiter) at(now time.Time) int64 { return now.Sub(lim.epoch).Nanoseconds() }
 
 // lock returns the cluster's ledger, locked.
-func (g *Limiter) lock(id uuid.UUID) *ledger {
-	s := g.shard(id)
-	l := s.ledger(id, g, nil)
+func (lim *Limiter) lock(id uuid.UUID) *ledger {
+	s := lim.shard(id)
+	l := s.ledger(id, lim, nil)
 	for {
 		l.mu.Lock()
 		if !l.evicted {
 			return l
 		}
 		l.mu.Unlock()
-		l = s.ledger(id, g, l)
+		l = s.ledger(id, lim, l)
 	}
 }
 
 // open returns the cluster's ledger, locked and with its plan applied.
-func (g *Limiter) open(c *plans.Cluster, t int64) *ledger {
-	l := g.lock(c.ID)
+func (lim *Limiter) open(c *plans.Cluster, t int64) *ledger {
+	l := lim.lock(c.ID)
 	l.cluster = c.Slug
 	l.acc.apply(&c.Limits, t)
-	if g.redis == nil { // otherwise syncMode decides
-		l.acc.split(1+g.peers.overlapping.Load(), t)
+	if lim.redis == nil { // otherwise syncMode decides
+		l.acc.split(1+lim.peers.overlapping.Load(), t)
 	}
 	return l
 }

@@ -74,21 +74,21 @@ func (l *load) wait(ctx context.Context, c *plans.Cluster) error {
 //
 // Log an error and let the request continue: an unknown count refuses nothing, and the broker enforces it exactly. For
 // five seconds after a failure it returns the same error without trying again.
-func (g *Limiter) EnsureLoaded(ctx context.Context, c *plans.Cluster) error {
-	return errors.Join(g.ensureUsage(ctx, c, false), g.ensureNames(ctx, c, false))
+func (lim *Limiter) EnsureLoaded(ctx context.Context, c *plans.Cluster) error {
+	return errors.Join(lim.ensureUsage(ctx, c, false), lim.ensureNames(ctx, c, false))
 }
 
 // ensureNames lists a cluster's names if needed. With force it lists them, or waits for a listing, even if they are known.
-func (g *Limiter) ensureNames(ctx context.Context, c *plans.Cluster, force bool) error {
+func (lim *Limiter) ensureNames(ctx context.Context, c *plans.Cluster, force bool) error {
 	queues := c.Limits.MaxQueues != nil && c.Limits.Mode(plans.LimitQueues) != plans.Off
 	partitions := c.Limits.MaxPartitionsPerQueue != nil && c.Limits.Mode(plans.LimitPartitions) != plans.Off
-	if !queues && !partitions || g.lister == nil {
+	if !queues && !partitions || lim.lister == nil {
 		return nil
 	}
-	l := g.lock(c.ID)
+	l := lim.lock(c.ID)
 	names, last := &l.acc.names, l.nameLoader
 	usable := !force && names.QueuesKnown && (names.PartitionsKnown || !partitions)
-	stale := l.namesStale || l.acc.uncounted.loaded && l.acc.uncounted.nearLimit && g.clock().Sub(last.notBefore) > idleRefresh
+	stale := l.namesStale || l.acc.uncounted.loaded && l.acc.uncounted.nearLimit && lim.clock().Sub(last.notBefore) > idleRefresh
 	switch {
 	case usable && (!stale || last.running != nil):
 		l.mu.Unlock()
@@ -96,22 +96,22 @@ func (g *Limiter) ensureNames(ctx context.Context, c *plans.Cluster, force bool)
 	case last.running != nil:
 		l.mu.Unlock()
 		return last.running.wait(ctx, c)
-	case g.clock().Before(last.notBefore):
+	case lim.clock().Before(last.notBefore):
 		l.mu.Unlock()
 		return last.err
 	}
-	return g.loadNames(ctx, c, l, partitions)
+	return lim.loadNames(ctx, c, l, partitions)
 }
 
 // loadNames runs one listing. It takes the ledger locked and unlocks it.
-func (g *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, partitions bool) (err error) {
+func (lim *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, partitions bool) (err error) {
 	ctx, cancel := l.nameLoader.start(ctx)
 	defer cancel()
 	l.namesStale = false
 	listed := l.acc.names.Begin()
 	l.mu.Unlock()
 	err = errLoadAborted
-	received, withIdle := 0, partitions && g.idle != nil
+	received, withIdle := 0, partitions && lim.idle != nil
 	var idle map[string]int64
 	defer func() {
 		l.mu.Lock()
@@ -131,10 +131,10 @@ func (g *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, pa
 		if withIdle {
 			l.acc.uncounted.update(idle, err, pause == tooManyPause)
 		}
-		l.nameLoader.notBefore = g.clock().Add(pause)
+		l.nameLoader.notBefore = lim.clock().Add(pause)
 		l.nameLoader.finish(err)
 	}()
-	if err := g.redis.listNames(ctx, g.lister, c, func(p Pair) error {
+	if err := lim.redis.listNames(ctx, lim.lister, c, func(p Pair) error {
 		received++
 		if !listed.Add(p, partitions) {
 			return limit.ErrTooManyNames
@@ -143,14 +143,14 @@ func (g *Limiter) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, pa
 	}); err != nil || !withIdle {
 		return err
 	}
-	idle, err = g.countIdle(ctx, c, listed)
+	idle, err = lim.countIdle(ctx, c, listed)
 	return err
 }
 
 // Resync reports that a broker refused a name that was admitted here. The next EnsureLoaded lists the names again, at
 // most once a second.
-func (g *Limiter) Resync(c *plans.Cluster) {
-	l := g.lock(c.ID)
+func (lim *Limiter) Resync(c *plans.Cluster) {
+	l := lim.lock(c.ID)
 	defer l.mu.Unlock()
 	l.namesStale = true
 }
@@ -158,25 +158,25 @@ func (g *Limiter) Resync(c *plans.Cluster) {
 // Recount lists the names again after Admit refused a request for queues or partitions, since other gateways and the
 // broker's clean-up delete names without notice. It reports whether the names are now fresh, so that calling Admit
 // again is worthwhile. Within a second of the last listing it returns false.
-func (g *Limiter) Recount(ctx context.Context, c *plans.Cluster) bool {
-	if g.lister == nil {
+func (lim *Limiter) Recount(ctx context.Context, c *plans.Cluster) bool {
+	if lim.lister == nil {
 		return false
 	}
-	l := g.lock(c.ID)
-	early := l.nameLoader.running == nil && g.clock().Before(l.nameLoader.notBefore)
+	l := lim.lock(c.ID)
+	early := l.nameLoader.running == nil && lim.clock().Before(l.nameLoader.notBefore)
 	l.mu.Unlock()
-	return !early && g.ensureNames(ctx, c, true) == nil
+	return !early && lim.ensureNames(ctx, c, true) == nil
 }
 
 // ensureUsage loads a cluster's monthly usage and retained bytes if needed. After an error, requests use the last known
 // values or this gateway's own counts. With force it waits for a running load even if earlier values are usable, and
 // ignores the pause after a successful one.
-func (g *Limiter) ensureUsage(ctx context.Context, c *plans.Cluster, force bool) error {
-	if g.months.Store == nil && g.measurer == nil || c.Limits.MonthlyMessages == nil && c.Limits.MaxRetainedBytes == nil {
+func (lim *Limiter) ensureUsage(ctx context.Context, c *plans.Cluster, force bool) error {
+	if lim.months.Store == nil && lim.measurer == nil || c.Limits.MonthlyMessages == nil && c.Limits.MaxRetainedBytes == nil {
 		return nil
 	}
-	l := g.lock(c.ID)
-	month, storage, usable := g.missingUsage(l, &c.Limits)
+	l := lim.lock(c.ID)
+	month, storage, usable := lim.missingUsage(l, &c.Limits)
 	switch last := l.usageLoader; {
 	case !month && !storage, last.running != nil && usable && !force:
 		l.mu.Unlock()
@@ -184,28 +184,28 @@ func (g *Limiter) ensureUsage(ctx context.Context, c *plans.Cluster, force bool)
 	case last.running != nil:
 		l.mu.Unlock()
 		return last.running.wait(ctx, c)
-	case g.clock().Before(last.notBefore) && (!force || last.err != nil):
+	case lim.clock().Before(last.notBefore) && (!force || last.err != nil):
 		l.mu.Unlock()
 		return last.err
 	}
-	return g.loadUsage(ctx, c, l, month, storage)
+	return lim.loadUsage(ctx, c, l, month, storage)
 }
 
 // missingUsage reports which usage of a locked ledger must be loaded, and whether other requests may use the earlier
 // values meanwhile.
-func (g *Limiter) missingUsage(l *ledger, limits *plans.Limits) (month, storage, usable bool) {
+func (lim *Limiter) missingUsage(l *ledger, limits *plans.Limits) (month, storage, usable bool) {
 	acc := &l.acc
 	monthLost, storageLost := l.lostUsage()
-	if g.months.Store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
+	if lim.months.Store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
 		m := &acc.month
-		m.Roll(g.clock(), limits.Zone)
+		m.Roll(lim.clock(), limits.Zone)
 		// Without Redis, only the database has the other gateways' usage.
-		divided := l.degraded() || g.redis == nil && m.LoadedAt < g.peers.activeUntil.Load()
-		outdated := divided && g.clock().Unix() > m.LoadedAt
+		divided := l.degraded() || lim.redis == nil && m.LoadedAt < lim.peers.activeUntil.Load()
+		outdated := divided && lim.clock().Unix() > m.LoadedAt
 		month = !m.Known || monthLost || outdated
 		usable = month && m.Known
 	}
-	if g.measurer != nil && limitsStorage(limits) {
+	if lim.measurer != nil && limitsStorage(limits) {
 		storage = storageLost || !l.mirrored() && acc.storage.Computed.IsZero()
 		usable = storage && !month
 	}
@@ -214,14 +214,14 @@ func (g *Limiter) missingUsage(l *ledger, limits *plans.Limits) (month, storage,
 
 // shouldReload reports whether to reload usage that Redis has lost before admitting a request: not during the pause
 // after a failed load. The ledger is locked.
-func (g *Limiter) shouldReload(l *ledger, month, storage bool) bool {
+func (lim *Limiter) shouldReload(l *ledger, month, storage bool) bool {
 	last := &l.usageLoader
-	return (month && g.months.Store != nil || storage && g.measurer != nil) &&
-		(last.running != nil || last.err == nil || !g.clock().Before(last.notBefore))
+	return (month && lim.months.Store != nil || storage && lim.measurer != nil) &&
+		(last.running != nil || last.err == nil || !lim.clock().Before(last.notBefore))
 }
 
 // loadUsage runs one load. It takes the ledger locked and unlocks it.
-func (g *Limiter) loadUsage(ctx context.Context, c *plans.Cluster, l *ledger, month, storage bool) (err error) {
+func (lim *Limiter) loadUsage(ctx context.Context, c *plans.Cluster, l *ledger, month, storage bool) (err error) {
 	ctx, cancel := l.usageLoader.start(ctx)
 	defer cancel()
 	current := l.acc.month.Month
@@ -232,9 +232,9 @@ func (g *Limiter) loadUsage(ctx context.Context, c *plans.Cluster, l *ledger, mo
 		defer l.mu.Unlock()
 		if err != nil {
 			err = fmt.Errorf("load usage of cluster %s: %w", c.Slug, err)
-			l.usageLoader.notBefore = g.clock().Add(failurePause)
+			l.usageLoader.notBefore = lim.clock().Add(failurePause)
 		} else if l.mirrored() || l.degraded() {
-			l.usageLoader.notBefore = g.clock().Add(listingPause)
+			l.usageLoader.notBefore = lim.clock().Add(listingPause)
 		}
 		l.usageLoader.finish(err)
 	}()
@@ -243,7 +243,7 @@ func (g *Limiter) loadUsage(ctx context.Context, c *plans.Cluster, l *ledger, mo
 		monthErr = l.counter.load(ctx, current)
 	}
 	if storage {
-		storageErr = g.measure(ctx, c)
+		storageErr = lim.measure(ctx, c)
 	}
 	return errors.Join(monthErr, storageErr)
 }

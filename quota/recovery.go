@@ -35,4 +35,4 @@ func (r *recoveries) cover(cell string, t int64) bool {
 }
 
 // BrokerLost reports that a cell has lost a broker without a drain. For up to a minute, deliveries in that cell are free.
-func (g *Limiter) BrokerLost(cell string, now time.Time) { g.recoveries.begin(cell, g.at(now)) }
+func (lim *Limiter) BrokerLost(cell string, now time.Time) { lim.recoveries.begin(cell, lim.at(now)) }

@@ -18,9 +18,9 @@ type UnsavedRefusals struct {
 }
 
 // TakeUnsavedRefusals returns the refusals that this gateway has counted since the last call.
-func (g *Limiter) TakeUnsavedRefusals() (all []UnsavedRefusals) {
-	for i := range g.shards {
-		log := &g.shards[i].refusals
+func (lim *Limiter) TakeUnsavedRefusals() (all []UnsavedRefusals) {
+	for i := range lim.shards {
+		log := &lim.shards[i].refusals
 		log.mu.Lock()
 		for id, counts := range log.clusters {
 			all = counts.appendUnsaved(all, id)

@@ -188,7 +188,7 @@ const (
 // committed is called from the flush's goroutine after each commit, before that commit's pushes complete. It must not block,
 // and may keep the slice.
 func New(log *slog.Logger, db Pusher, cfg Config, committed func([]Committed)) *Committer {
-	f := &Committer{
+	c := &Committer{
 		log: log, db: db, cfg: cfg.withDefaults(), onCommitted: committed,
 		wakeC:     make(chan struct{}, 1),
 		laneC:     make(chan struct{}, 1),
@@ -201,66 +201,66 @@ func New(log *slog.Logger, db Pusher, cfg Config, committed func([]Committed)) *
 		blocking:  newLimiter(maxBlockingCalls, cfg.Weigh),
 		pace:      newPace(),
 	}
-	f.governor = lanes.NewGovernor(f.cfg.Lanes)
-	f.flights = make([]flight, maxFlushes+f.cfg.Lanes)
-	f.budget = fair.NewBudget[uuid.UUID](f.cfg.MaxPendingBytes)
-	f.cache.init(f.cfg.DedupCacheBytes)
-	return f
+	c.governor = lanes.NewGovernor(c.cfg.Lanes)
+	c.flights = make([]flight, maxFlushes+c.cfg.Lanes)
+	c.budget = fair.NewBudget[uuid.UUID](c.cfg.MaxPendingBytes)
+	c.cache.init(c.cfg.DedupCacheBytes)
+	return c
 }
 
 // Run flushes until ctx ends, then finishes the accepted pushes and returns. Later pushes get wire.Draining. It may be
 // called only once.
-func (f *Committer) Run(ctx context.Context) error {
+func (c *Committer) Run(ctx context.Context) error {
 	loadCtx, stopLoads := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopLoads()
-	f.mu.Lock()
-	if f.phase != idle {
-		f.mu.Unlock()
+	c.mu.Lock()
+	if c.phase != idle {
+		c.mu.Unlock()
 		return errors.New("a committer runs once")
 	}
-	f.phase, f.loadCtx = running, loadCtx
-	f.startLoadsLocked()
-	f.mu.Unlock()
+	c.phase, c.loadCtx = running, loadCtx
+	c.startLoadsLocked()
+	c.mu.Unlock()
 
 	stopC := make(chan struct{})
-	for i := range f.flights {
-		f.workers.Go(func() { f.flushLoop(i, stopC) })
+	for i := range c.flights {
+		c.workers.Go(func() { c.flushLoop(i, stopC) })
 	}
-	f.workers.Go(func() { f.overtakeLoop(stopC) })
+	c.workers.Go(func() { c.overtakeLoop(stopC) })
 	<-ctx.Done()
-	f.mu.Lock()
-	f.phase = draining
-	for wq := f.loads.next(); wq != nil; wq = f.loads.next() {
-		f.scheduleLocked(wq, time.Time{})
+	c.mu.Lock()
+	c.phase = draining
+	for wq := c.loads.next(); wq != nil; wq = c.loads.next() {
+		c.scheduleLocked(wq, time.Time{})
 	}
-	f.checkDrainedLocked()
-	f.mu.Unlock()
+	c.checkDrainedLocked()
+	c.mu.Unlock()
 	stopLoads()
-	<-f.drained
+	<-c.drained
 	close(stopC)
-	f.workers.Wait()
+	c.workers.Wait()
 	return nil
 }
 
 // checkDrainedLocked ends the drain once nothing is pending.
-func (f *Committer) checkDrainedLocked() {
-	if f.phase == draining && f.pending == 0 {
-		f.phase = stopped
-		close(f.drained)
+func (c *Committer) checkDrainedLocked() {
+	if c.phase == draining && c.pending == 0 {
+		c.phase = stopped
+		close(c.drained)
 	}
 }
 
 // Push stores frames in one partition and blocks until it has written their results to out, which has the same length.
 // The caller must not modify frames, their payloads or out meanwhile. It has no deadline other than the database's
 // statement_timeout and lock_timeout.
-func (f *Committer) Push(p store.Partition, frames []segment.Frame, out []Result) {
-	w, _ := f.waiters.Get().(*waiter)
+func (c *Committer) Push(p store.Partition, frames []segment.Frame, out []Result) {
+	w, _ := c.waiters.Get().(*waiter)
 	if w == nil {
 		w = newWaiter()
 	}
-	f.Start(p, frames, out, w.done)
+	c.Start(p, frames, out, w.done)
 	<-w.c
-	f.waiters.Put(w)
+	c.waiters.Put(w)
 }
 
 // waiter is a reusable one-shot signal.
@@ -278,19 +278,19 @@ func newWaiter() *waiter {
 // Start is Push without blocking, so that a request can push to many partitions at once. done is called once, when out is
 // complete, and must not block. It runs in the flush's goroutine, or before Start returns if the push is refused
 // (wire.BrokerOverloaded, wire.Draining, wire.InvalidRequest, wire.PayloadTooLarge).
-func (f *Committer) Start(p store.Partition, frames []segment.Frame, out []Result, done func()) {
-	f.StartUnsure(p, 0, frames, out, done)
+func (c *Committer) Start(p store.Partition, frames []segment.Frame, out []Result, done func()) {
+	c.StartUnsure(p, 0, frames, out, done)
 }
 
 // StartUnsure is Start for frames that may be stored already. Frames that the database finds within the last window are
 // duplicates, even if the partition has no dedup window. They are sent before the partition's other pushes, in a segment
 // of their own.
-func (f *Committer) StartUnsure(p store.Partition, window time.Duration, frames []segment.Frame, out []Result, done func()) {
-	f.StartFor(tracing.Span{}, p, window, frames, out, done)
+func (c *Committer) StartUnsure(p store.Partition, window time.Duration, frames []segment.Frame, out []Result, done func()) {
+	c.StartFor(tracing.Span{}, p, window, frames, out, done)
 }
 
 // StartFor is StartUnsure with tracing: each round trip that carries the frames becomes a child of span.
-func (f *Committer) StartFor(span tracing.Span, p store.Partition, window time.Duration,
+func (c *Committer) StartFor(span tracing.Span, p store.Partition, window time.Duration,
 	frames []segment.Frame, out []Result, done func(),
 ) {
 	if len(frames) == 0 {
@@ -302,11 +302,11 @@ func (f *Committer) StartFor(span tracing.Span, p store.Partition, window time.D
 	if window > 0 {
 		q.window = max(window, p.DedupWindow)
 	}
-	f.start(&p, q)
+	c.start(&p, q)
 }
 
-func (f *Committer) start(p *store.Partition, q *push) {
-	if e := f.accept(p, q); e != nil {
+func (c *Committer) start(p *store.Partition, q *push) {
+	if e := c.accept(p, q); e != nil {
 		done := q.done
 		q.refuse(e)
 		q.free()
@@ -314,27 +314,27 @@ func (f *Committer) start(p *store.Partition, q *push) {
 	}
 }
 
-func (f *Committer) accept(p *store.Partition, q *push) *wire.Error {
+func (c *Committer) accept(p *store.Partition, q *push) *wire.Error {
 	if e := q.weigh(); e != nil {
 		return e
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.phase >= draining {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.phase >= draining {
 		return &wire.Error{Code: wire.Draining}
 	}
-	if f.queues[p.ID].isOtherPartition(p) {
+	if c.queues[p.ID].isOtherPartition(p) {
 		return &wire.Error{Code: wire.DatabaseUnavailable, Detail: "the database restarted or failed over during the push", RetryAfter: time.Second}
 	}
-	if !f.budget.Hold(p.Tenant, q.bytes) {
+	if !c.budget.Hold(p.Tenant, q.bytes) {
 		return &wire.Error{Code: wire.BrokerOverloaded, RetryAfter: time.Second}
 	}
 	q.tenant = p.Tenant
-	f.pending++
-	f.waiting += len(q.frames)
-	wq := f.queues[p.ID]
+	c.pending++
+	c.waiting += len(q.frames)
+	wq := c.queues[p.ID]
 	if wq == nil {
-		wq = f.newQueueLocked(p.ID)
+		wq = c.newQueueLocked(p.ID)
 	}
 	wq.part = *p
 	if q.window > 0 {
@@ -343,7 +343,7 @@ func (f *Committer) accept(p *store.Partition, q *push) *wire.Error {
 		wq.pending = append(wq.pending, q)
 	}
 	if wq.state == queueIdle {
-		f.scheduleLocked(wq, time.Time{})
+		c.scheduleLocked(wq, time.Time{})
 	}
 	return nil
 }
@@ -351,13 +351,13 @@ func (f *Committer) accept(p *store.Partition, q *push) *wire.Error {
 // GiveBack fails with e the pushes that no flush has taken yet, and calls their done functions before it returns. Call it
 // when the database is unresponsive: they would otherwise wait until the flush in flight times out, although the caller
 // could spool them. Pushes in flight are left alone, because their outcome is unknown.
-func (f *Committer) GiveBack(e *wire.Error) {
+func (c *Committer) GiveBack(e *wire.Error) {
 	var back []*push
-	f.mu.Lock()
-	for _, wq := range f.queues {
-		back = f.giveBackLocked(wq, back)
+	c.mu.Lock()
+	for _, wq := range c.queues {
+		back = c.giveBackLocked(wq, back)
 	}
-	f.unlockAndFail(back, e)
+	c.unlockAndFail(back, e)
 }
 
 // Started identifies a push by the arguments of Start.
@@ -368,29 +368,29 @@ type Started struct {
 
 // Withdraw fails the pushes of one request with e, as GiveBack does, and reports true. If a flush has taken any
 // of them, it leaves them all, so that the request stays whole.
-func (f *Committer) Withdraw(request []Started, e *wire.Error) bool {
+func (c *Committer) Withdraw(request []Started, e *wire.Error) bool {
 	var back []*push
-	f.mu.Lock()
+	c.mu.Lock()
 	for _, s := range request {
-		q := f.pendingLocked(s)
+		q := c.pendingLocked(s)
 		if q == nil {
-			f.mu.Unlock()
+			c.mu.Unlock()
 			return false
 		}
 		back = append(back, q)
 	}
 	for i, q := range back {
-		wq := f.queues[request[i].Partition]
+		wq := c.queues[request[i].Partition]
 		wq.pending = slices.DeleteFunc(wq.pending, func(other *push) bool { return other == q })
-		f.waiting -= len(q.frames)
+		c.waiting -= len(q.frames)
 	}
-	f.unlockAndFail(back, e)
+	c.unlockAndFail(back, e)
 	return true
 }
 
 // pendingLocked returns a push that no flush has taken yet, or nil.
-func (f *Committer) pendingLocked(s Started) *push {
-	wq := f.queues[s.Partition]
+func (c *Committer) pendingLocked(s Started) *push {
+	wq := c.queues[s.Partition]
 	if wq == nil || len(s.Out) == 0 {
 		return nil
 	}
@@ -403,13 +403,13 @@ func (f *Committer) pendingLocked(s Started) *push {
 }
 
 // unlockAndFail completes pushes that have been removed from their write queues.
-func (f *Committer) unlockAndFail(back []*push, e *wire.Error) {
+func (c *Committer) unlockAndFail(back []*push, e *wire.Error) {
 	for _, q := range back {
-		f.pending--
-		f.budget.Release(q.tenant, q.bytes)
+		c.pending--
+		c.budget.Release(q.tenant, q.bytes)
 	}
-	f.checkDrainedLocked()
-	f.mu.Unlock()
+	c.checkDrainedLocked()
+	c.mu.Unlock()
 	for _, q := range back {
 		done := q.done
 		q.refuse(e)
@@ -419,19 +419,19 @@ func (f *Committer) unlockAndFail(back []*push, e *wire.Error) {
 }
 
 // Forget removes deleted partitions from the cache.
-func (f *Committer) Forget(partitions []int64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (c *Committer) Forget(partitions []int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, id := range partitions {
-		f.cache.forget(id)
+		c.cache.forget(id)
 	}
 }
 
 // ForgetAll empties the cache. The broker calls it after a database restart, failover or restore, which may have lost
 // rows that the watermarks cover. Correctness does not depend on its timing: each watermark names its database
 // incarnation, and any other incarnation ignores it.
-func (f *Committer) ForgetAll() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.cache.clear()
+func (c *Committer) ForgetAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cache.clear()
 }

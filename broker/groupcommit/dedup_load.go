@@ -24,9 +24,9 @@ const loadChunk = 256 << 10
 
 // needsLoadLocked reports whether the partition's cache entry should be loaded before its next push. It sets now if that
 // is zero and needed.
-func (f *Committer) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
+func (c *Committer) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
 	e := wq.entry
-	if e == nil || wq.part.DedupWindow <= 0 || f.phase >= draining || e.covers(wq.part.DedupWindow) && !e.stale {
+	if e == nil || wq.part.DedupWindow <= 0 || c.phase >= draining || e.covers(wq.part.DedupWindow) && !e.stale {
 		return false
 	}
 	if now.IsZero() {
@@ -35,7 +35,7 @@ func (f *Committer) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
 	if now.Before(e.notBefore) {
 		return false
 	}
-	if !e.complete && !f.cache.makeRoom(e.tenant, *now) {
+	if !e.complete && !c.cache.makeRoom(e.tenant, *now) {
 		e.notBefore, e.noRoom = now.Add(noRoomPause), true
 		return false
 	}
@@ -43,63 +43,63 @@ func (f *Committer) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
 }
 
 // startLoadsLocked starts waiting loads while there are free slots.
-func (f *Committer) startLoadsLocked() {
-	for f.phase == running && f.loads.active < f.loads.limit {
-		wq := f.loads.next()
+func (c *Committer) startLoadsLocked() {
+	for c.phase == running && c.loads.active < c.loads.limit {
+		wq := c.loads.next()
 		if wq == nil {
 			return
 		}
-		f.loads.active++
+		c.loads.active++
 		part, page := wq.part, &dedup.Page{Offsets: maxPage, SkipIndexed: dedup.IndexStep}
 		if wq.entry.complete && wq.entry.usage.evicted == 0 {
 			page.SkipIndexed = maxPage // one page of another broker's ids costs less than searches for a whole window
 		}
-		if time.Since(f.cache.fullAt) < keepOrdered && !wq.entry.needsAll {
+		if time.Since(c.cache.fullAt) < keepOrdered && !wq.entry.needsAll {
 			page.SkipOrdered = keepOrdered // they would only be evicted
 		}
-		f.workers.Go(func() { f.load(f.loadCtx, wq, part, page) })
+		c.workers.Go(func() { c.load(c.loadCtx, wq, part, page) })
 	}
 }
 
 // load adds a page to a write queue's cache entry, and then releases the queue.
-func (f *Committer) load(ctx context.Context, wq *writeQueue, part store.Partition, page *dedup.Page) {
+func (c *Committer) load(ctx context.Context, wq *writeQueue, part store.Partition, page *dedup.Page) {
 	e := wq.entry
 	fresh := !e.covers(part.DedupWindow)
 	if fresh {
 		e.reset(part.DedupWindow)
 	}
-	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), &part, e, page)
+	err := c.fill(dbwork.ForTenant(ctx, part.Tenant), &part, e, page)
 	now := time.Now()
 
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.loads.active--
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.loads.active--
 	if page.Remaining > 0 {
 		wq.delayedAt = now
 	}
 	switch {
 	case err == nil && fresh:
-		f.stats.Hydrations++
+		c.stats.Hydrations++
 	case err == nil:
-		f.stats.TopUps++
+		c.stats.TopUps++
 	case errors.Is(err, errNoRoom): // the cache has emptied the entry
-		f.stats.ReadErrors++
+		c.stats.ReadErrors++
 	case errors.Is(err, errNewIncarnation): // load again before the next push
 		e.reset(part.DedupWindow)
-		f.clearStaleCacheLocked()
+		c.clearStaleCacheLocked()
 	default:
-		f.stats.ReadErrors++
+		c.stats.ReadErrors++
 		e.notBefore = now.Add(loadPause)
 		if fresh {
 			e.reset(part.DedupWindow)
 		}
 		if ctx.Err() == nil {
-			f.log.Warn("cannot fill the dedup cache; pushes to the partition check the database instead", "partition", part.ID, "err", err)
+			c.log.Warn("cannot fill the dedup cache; pushes to the partition check the database instead", "partition", part.ID, "err", err)
 		}
 	}
-	f.cache.account(e, now)
-	f.scheduleLocked(wq, now)
-	f.startLoadsLocked()
+	c.cache.account(e, now)
+	c.scheduleLocked(wq, now)
+	c.startLoadsLocked()
 }
 
 var (
@@ -108,21 +108,21 @@ var (
 )
 
 // fill adds the rows after the entry's watermark and advances it. A partial load leaves the watermark unchanged.
-func (f *Committer) fill(ctx context.Context, part *store.Partition, e *entry, page *dedup.Page) error {
+func (c *Committer) fill(ctx context.Context, part *store.Partition, e *entry, page *dedup.Page) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	uncharged, full := 0, false
 	read := store.SidecarRead{Tenant: part.Tenant, Partition: part.ID, Window: e.window, After: e.verified, Page: page}
-	upTo, err := readPage(ctx, f.db, read, func(row store.SidecarRow) {
+	upTo, err := readPage(ctx, c.db, read, func(row store.SidecarRow) {
 		if full {
 			return
 		}
 		e.add(&row)
-		if uncharged += len(row.Hashes); int64(uncharged) >= min(loadChunk, f.cache.limit/16) {
+		if uncharged += len(row.Hashes); int64(uncharged) >= min(loadChunk, c.cache.limit/16) {
 			uncharged = 0
-			f.mu.Lock()
-			full = !f.cache.account(e, time.Now())
-			f.mu.Unlock()
+			c.mu.Lock()
+			full = !c.cache.account(e, time.Now())
+			c.mu.Unlock()
 			if full {
 				cancel() // canceling a read is always safe
 			}

@@ -21,19 +21,19 @@ const (
 
 // reloadIfDueLocked follows a search of evicted ids. The caller owns e, which may be nil. It reports whether the search had a
 // temporary cause, which it has now removed.
-func (f *Committer) reloadIfDueLocked(s *search, e *entry, now time.Time) (temporary bool) {
+func (c *Committer) reloadIfDueLocked(s *search, e *entry, now time.Time) (temporary bool) {
 	if e == nil || e.dropped || !e.complete {
 		return false
 	}
 	e.searches, e.searchCost = e.searches+1, e.searchCost+s.cost()
 	need := e.usage.tables + e.usage.evicted*idBytes
 	switch unindexed := e.verified - s.indexedTo; {
-	case e.searches >= overflowSearches && e.searchCost >= e.ids && !f.reloading && f.phase == running &&
-		now.Sub(e.reloadedAt) >= noRoomPause && need < f.cache.roomFor(e.tenant):
-		f.reloading, e.reloadedAt, e.searches, e.searchCost = true, now, 0, 0
-		next := f.cache.addReplacement(e)
-		f.workers.Go(func() { f.reload(s.part, e, next) })
-	case s.scans && s.indexedTo >= 0 && unindexed <= min(maxPage, f.cache.limit/2/idBytes):
+	case e.searches >= overflowSearches && e.searchCost >= e.ids && !c.reloading && c.phase == running &&
+		now.Sub(e.reloadedAt) >= noRoomPause && need < c.cache.roomFor(e.tenant):
+		c.reloading, e.reloadedAt, e.searches, e.searchCost = true, now, 0, 0
+		next := c.cache.addReplacement(e)
+		c.workers.Go(func() { c.reload(s.part, e, next) })
+	case s.scans && s.indexedTo >= 0 && unindexed <= min(maxPage, c.cache.limit/2/idBytes):
 		// The newest ids were evicted before they were indexed. A new load reads only those.
 		e.reset(e.window)
 		temporary, e.resetAt = now.Sub(e.resetAt) >= keepFor, now
@@ -42,23 +42,23 @@ func (f *Committer) reloadIfDueLocked(s *search, e *entry, now time.Time) (tempo
 }
 
 // reload fills next with the whole window, and puts it in place of old unless it does not fit.
-func (f *Committer) reload(part store.Partition, old, next *entry) {
-	ctx := dbwork.ForTenant(f.loadCtx, part.Tenant)
+func (c *Committer) reload(part store.Partition, old, next *entry) {
+	ctx := dbwork.ForTenant(c.loadCtx, part.Tenant)
 	for done := false; !done; {
-		err := f.fill(ctx, &part, next, &dedup.Page{Offsets: maxPage})
+		err := c.fill(ctx, &part, next, &dedup.Page{Offsets: maxPage})
 		now := time.Now()
-		f.mu.Lock()
-		failed := err != nil || !f.cache.account(next, now) || next.usage.evicted > 0 || next.dropped || old.dropped
+		c.mu.Lock()
+		failed := err != nil || !c.cache.account(next, now) || next.usage.evicted > 0 || next.dropped || old.dropped
 		switch done = failed || !next.stale; {
 		case !failed && done:
-			f.stats.Hydrations++
+			c.stats.Hydrations++
 			next.stale, next.reloadedAt = true, now
-			f.cache.replace(old, next, now)
+			c.cache.replace(old, next, now)
 		case failed && !next.dropped:
-			f.cache.drop(next)
+			c.cache.drop(next)
 		}
-		f.reloading = !done
-		f.mu.Unlock()
+		c.reloading = !done
+		c.mu.Unlock()
 	}
 }
 

@@ -44,10 +44,10 @@ type search struct {
 }
 
 // newSearch plans a search for ids, none of which is stored up to verified. e may be nil.
-func (f *Committer) newSearch(part store.Partition, e *entry, ids []dedup.ID, verified store.Watermark) *search {
+func (c *Committer) newSearch(part store.Partition, e *entry, ids []dedup.ID, verified store.Watermark) *search {
 	s := &search{
 		part: part, ids: ids, wanted: map[store.Hash][]dedup.Offsets{}, matches: map[store.Hash]int64{}, verified: verified, after: verified.Offset,
-		page: firstPage, toEnd: true, overflow: f.cache.limit < 0 || e != nil && e.noRoom, scans: true, indexedTo: -1,
+		page: firstPage, toEnd: true, overflow: c.cache.limit < 0 || e != nil && e.noRoom, scans: true, indexedTo: -1,
 	}
 	if e.covers(part.DedupWindow) && (verified.Offset < 0 || verified.Incarnation == e.incarnation) {
 		s.verified, s.toEnd = store.Watermark{Offset: max(e.verified, verified.Offset), Incarnation: e.incarnation}, e.stale
@@ -194,14 +194,14 @@ func readPage(ctx context.Context, db Pusher, read store.SidecarRead, each func(
 }
 
 // advanceSearch is step with the statistics and the detection of a cache that is too small. The caller owns wq.
-func (f *Committer) advanceSearch(s *search, wq *writeQueue) (done bool, err error) {
+func (c *Committer) advanceSearch(s *search, wq *writeQueue) (done bool, err error) {
 	began, before := time.Now(), s.hashes
-	done, err = s.step(dbwork.ForTenant(context.WithoutCancel(f.loadCtx), s.part.Tenant), f.db)
+	done, err = s.step(dbwork.ForTenant(context.WithoutCancel(c.loadCtx), s.part.Tenant), c.db)
 	now := time.Now()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.stats.SearchedIDs += uint64(s.hashes - before)
-	f.stats.SearchTime += now.Sub(began)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stats.SearchedIDs += uint64(s.hashes - before)
+	c.stats.SearchTime += now.Sub(began)
 	if s.indexedTo >= 0 {
 		wq.entry.markIndexed()
 	}
@@ -212,44 +212,44 @@ func (f *Committer) advanceSearch(s *search, wq *writeQueue) (done bool, err err
 	if !done || !s.overflow {
 		return done, err
 	}
-	if temporary := f.reloadIfDueLocked(s, wq.entry, now); long && !temporary && len(s.wanted) > 0 { // a late retry finds all its ids
-		f.noteOverflowLocked(s, now)
+	if temporary := c.reloadIfDueLocked(s, wq.entry, now); long && !temporary && len(s.wanted) > 0 { // a late retry finds all its ids
+		c.noteOverflowLocked(s, now)
 	}
 	return done, err
 }
 
 // noteOverflowLocked counts a long search for new ids that a larger cache would have saved. If those keep coming, it warns.
-func (f *Committer) noteOverflowLocked(s *search, now time.Time) {
-	if now.Sub(f.overflowAt) >= overflowQuiet {
-		f.overflows = 0
+func (c *Committer) noteOverflowLocked(s *search, now time.Time) {
+	if now.Sub(c.overflowAt) >= overflowQuiet {
+		c.overflows = 0
 	}
-	f.overflows, f.overflowAt = f.overflows+1, now
-	if f.overflows < overflowSearches {
+	c.overflows, c.overflowAt = c.overflows+1, now
+	if c.overflows < overflowSearches {
 		return
 	}
-	if now.Sub(f.warnedAt) >= overflowQuiet {
-		f.warnedAt = now
-		log := f.log
-		if t := f.cache.largest.First(); t != nil {
+	if now.Sub(c.warnedAt) >= overflowQuiet {
+		c.warnedAt = now
+		log := c.log
+		if t := c.cache.largest.First(); t != nil {
 			log = log.With("largest_tenant", t.id, "largest_tenant_bytes", t.bytes)
 		}
 		log.Warn("the dedup cache is too small, so pushes search the database; raise broker.dedup_cache_mb, "+
 			"shorten the queue's dedupWindowSeconds, or use generated or UUIDv7 transaction ids",
-			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(), "ids_read", s.hashes, "cache_bytes", max(0, f.cache.limit))
+			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(), "ids_read", s.hashes, "cache_bytes", max(0, c.cache.limit))
 	}
 }
 
 // searchPage continues the search for an unverified batch. The caller owns its write queue.
 // If the search fails, the batch's blocking call searches instead, or reports the database's error.
-func (f *Committer) searchPage(bt *batch) {
+func (c *Committer) searchPage(bt *batch) {
 	if bt.search == nil {
 		ids := make([]dedup.ID, len(bt.live))
 		for k, i := range bt.live {
 			ids[k] = *bt.items[i].id()
 		}
-		bt.search = f.newSearch(bt.part, bt.queue.entry, ids, bt.verified)
+		bt.search = c.newSearch(bt.part, bt.queue.entry, ids, bt.verified)
 	}
-	switch done, err := f.advanceSearch(bt.search, bt.queue); {
+	switch done, err := c.advanceSearch(bt.search, bt.queue); {
 	case err != nil:
 		bt.search, bt.unverified, bt.alone = nil, false, true
 	case done:

@@ -31,12 +31,12 @@ const (
 
 // worker runs one flush at a time with buffers of its own.
 type worker struct {
-	f       *Committer
-	index   int // index in Committer.flights; -1 for blocking calls, and its length for overtaking bundles
-	batches []*batch
-	parts   []part
-	retries int // retries left for this flush
-	splits  int // calls left for bisecting an error
+	committer *Committer
+	index     int // index in Committer.flights; -1 for blocking calls, and its length for overtaking bundles
+	batches   []*batch
+	parts     []part
+	retries   int // retries left for this flush
+	splits    int // calls left for bisecting an error
 
 	builder segment.Builder
 	seen    firstSeen
@@ -74,7 +74,7 @@ func (w *worker) attempt() {
 	defer func() {
 		if v := recover(); v != nil {
 			w.trip.Drop()
-			w.f.log.Error("flush panicked", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			w.committer.log.Error("flush panicked", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 			e := internal(wire.OutcomeUnknown, fmt.Errorf("flush: panic: %v", v))
 			for _, bt := range w.batches {
 				w.finished = bt.abandon(e, w.finished)
@@ -105,7 +105,7 @@ func (w *worker) attempt() {
 		w.finished = bt.inherit(w.finished)
 	}
 	if len(w.committed) > 0 {
-		w.f.onCommitted(w.committed)
+		w.committer.onCommitted(w.committed)
 	}
 }
 
@@ -117,9 +117,9 @@ func (w *worker) send(parts []part) {
 	// No deadline, because canceling would leave the outcome unknown. The session's statement_timeout and lock_timeout
 	// bound the call.
 	ctx := sharedCommit
-	call := w.f.db.PushBundle
+	call := w.committer.db.PushBundle
 	if w.index < 0 {
-		call = w.f.db.PushBundleWait
+		call = w.committer.db.PushBundleWait
 	}
 	w.stats.Flushes++
 	w.stats.Segments += uint64(len(parts))
@@ -326,32 +326,32 @@ func (w *worker) decide(bt *batch, i int32, r Result) {
 
 // finish releases the write queues, updates the counters and completes the finished pushes.
 func (w *worker) finish(began time.Time) {
-	f := w.f
+	c := w.committer
 	now := time.Now()
 	frames := 0
-	f.mu.Lock()
+	c.mu.Lock()
 	for _, p := range w.parts {
 		frames += len(p.live)
 	}
-	if w.index >= 0 && w.index < len(f.flights) {
-		f.inFlight--
-		if f.flights[w.index].dominated {
-			f.dominated--
+	if w.index >= 0 && w.index < len(c.flights) {
+		c.inFlight--
+		if c.flights[w.index].dominated {
+			c.dominated--
 		}
-		if f.flights[w.index].bytes >= bulkFlush {
-			signal(f.wakeC) // the other flushers may have skipped large pushes
+		if c.flights[w.index].bytes >= bulkFlush {
+			signal(c.wakeC) // the other flushers may have skipped large pushes
 		}
-		f.flights[w.index] = flight{}
+		c.flights[w.index] = flight{}
 		if len(w.parts) > 0 {
-			f.pace.observe(now.Sub(began), frames)
+			c.pace.observe(now.Sub(began), frames)
 		}
-		f.governor.Done(now, frames)
+		c.governor.Done(now, frames)
 	}
-	f.stats.add(&w.stats)
+	c.stats.add(&w.stats)
 	w.stats = Stats{}
 	if w.cacheStale {
 		w.cacheStale = false
-		f.clearStaleCacheLocked()
+		c.clearStaleCacheLocked()
 	}
 	for _, bt := range w.batches {
 		wq := bt.queue
@@ -362,18 +362,18 @@ func (w *worker) finish(began time.Time) {
 			bt.free()
 		}
 		if wq.entry != nil {
-			f.cache.account(wq.entry, now)
+			c.cache.account(wq.entry, now)
 		}
-		f.scheduleLocked(wq, now)
+		c.scheduleLocked(wq, now)
 	}
 	for _, q := range w.finished {
-		f.pending--
-		f.budget.Release(q.tenant, q.bytes)
+		c.pending--
+		c.budget.Release(q.tenant, q.bytes)
 		w.dones = append(w.dones, q.done)
 		q.free()
 	}
-	f.checkDrainedLocked()
-	f.mu.Unlock()
+	c.checkDrainedLocked()
+	c.mu.Unlock()
 
 	for _, done := range w.dones {
 		done()

@@ -18,8 +18,8 @@ type holder struct {
 // Held is a lock on the write queues of some partitions. Their pushes wait while the holder writes to them, and it can
 // use and update their watermarks. One goroutine owns it.
 type Held struct {
-	f     *Committer
-	parts []heldPart // ascending by partition
+	committer *Committer
+	parts     []heldPart // ascending by partition
 }
 
 type heldPart struct {
@@ -33,23 +33,23 @@ type heldPart struct {
 //
 // A holder queues for all its partitions atomically, so two holders cannot deadlock. Pending pushes get a turn between
 // two holders. If the Committer is not running, Hold locks nothing and guarantees no watermark.
-func (f *Committer) Hold(parts []store.Partition) *Held {
-	h := f.queueFor(parts, false)
+func (c *Committer) Hold(parts []store.Partition) *Held {
+	h := c.queueFor(parts, false)
 	h.wait(nil)
 	return h
 }
 
 // HoldWithin is like Hold, but locks only the partitions that become free within patience; Has says which. It does not
 // wait for a partition on which an earlier call timed out and that has been busy since.
-func (f *Committer) HoldWithin(parts []store.Partition, patience time.Duration) *Held {
-	h := f.queueFor(parts, true)
+func (c *Committer) HoldWithin(parts []store.Partition, patience time.Duration) *Held {
+	h := c.queueFor(parts, true)
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	if h.wait(timer.C) {
 		return h
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for i := range h.parts {
 		select {
 		case <-h.parts[i].granted:
@@ -60,29 +60,29 @@ func (f *Committer) HoldWithin(parts []store.Partition, patience time.Duration) 
 	return h
 }
 
-func (f *Committer) queueFor(parts []store.Partition, skipSlow bool) *Held {
-	h := &Held{f: f, parts: make([]heldPart, len(parts))}
+func (c *Committer) queueFor(parts []store.Partition, skipSlow bool) *Held {
+	h := &Held{committer: c, parts: make([]heldPart, len(parts))}
 	for i := range parts {
 		h.parts[i] = heldPart{Partition: parts[i], holder: holder{granted: make(chan struct{})}}
 	}
 	slices.SortFunc(h.parts, func(a, b heldPart) int { return cmp.Compare(a.ID, b.ID) })
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for i := range h.parts {
 		p := &h.parts[i]
-		wq := f.queues[p.ID]
-		if f.phase != running || wq.isOtherPartition(&p.Partition) {
+		wq := c.queues[p.ID]
+		if c.phase != running || wq.isOtherPartition(&p.Partition) {
 			continue
 		}
 		if wq == nil {
-			wq = f.newQueueLocked(p.ID)
+			wq = c.newQueueLocked(p.ID)
 		}
 		if skipSlow && slices.ContainsFunc(wq.holders, func(w *holder) bool { return w.gaveUp }) {
 			continue
 		}
 		p.queue, wq.part, wq.holders = wq, p.Partition, append(wq.holders, &p.holder)
 		if wq.state == queueIdle {
-			f.scheduleLocked(wq, time.Time{})
+			c.scheduleLocked(wq, time.Time{})
 		}
 	}
 	return h
@@ -104,7 +104,7 @@ func (h *Held) wait(timeout <-chan time.Time) bool {
 
 // grantLocked gives a free write queue to its first waiting holder, unless it is the pushes' turn. It reports whether it
 // did.
-func (f *Committer) grantLocked(wq *writeQueue) bool {
+func (c *Committer) grantLocked(wq *writeQueue) bool {
 	for len(wq.holders) > 0 && wq.holders[0].gaveUp {
 		wq.holders = slices.Delete(wq.holders, 0, 1)
 	}
@@ -132,8 +132,8 @@ func (h *Held) part(partition int64) *heldPart {
 
 // entry returns the cache entry of a held partition, or nil if it has none or it was dropped.
 func (h *Held) entry(p *heldPart) *entry {
-	h.f.mu.Lock()
-	defer h.f.mu.Unlock()
+	h.committer.mu.Lock()
+	defer h.committer.mu.Unlock()
 	if e := p.queue.entry; e != nil && !e.dropped {
 		return e
 	}
@@ -148,10 +148,10 @@ func (h *Held) Check(partition int64, ids []dedup.ID) (verified store.Watermark,
 	if p == nil || p.DedupWindow <= 0 {
 		return noWatermark, p != nil
 	}
-	h.f.mu.Lock()
-	h.f.cache.attach(p.queue) // a reload may have replaced its entry
+	h.committer.mu.Lock()
+	h.committer.cache.attach(p.queue) // a reload may have replaced its entry
 	e := p.queue.entry
-	h.f.mu.Unlock()
+	h.committer.mu.Unlock()
 	if !e.covers(p.DedupWindow) {
 		return noWatermark, false
 	}
@@ -172,8 +172,8 @@ func (h *Held) Search(partition int64, ids []dedup.ID) store.Watermark {
 	if reusable && (e == nil || !e.indexed) {
 		return verified
 	}
-	for s := h.f.newSearch(p.Partition, e, ids, verified); s.overflow; {
-		done, err := h.f.advanceSearch(s, p.queue)
+	for s := h.committer.newSearch(p.Partition, e, ids, verified); s.overflow; {
+		done, err := h.committer.advanceSearch(s, p.queue)
 		if err != nil || reusable && !done && s.scans && e.verified-s.indexedTo > maxPage {
 			break
 		}
@@ -196,9 +196,9 @@ func (h *Held) Has(partition *store.Partition) bool {
 // StoredSegment adds the ids of a committed segment to the cache.
 func (h *Held) StoredSegment(s *store.Segment, v *store.PushVerdict) {
 	if p := h.part(s.PartitionID); p != nil && h.entry(p).learn(p.DedupWindow, s, v) {
-		h.f.mu.Lock()
-		h.f.clearStaleCacheLocked()
-		h.f.mu.Unlock()
+		h.committer.mu.Lock()
+		h.committer.clearStaleCacheLocked()
+		h.committer.mu.Unlock()
 	}
 }
 
@@ -217,9 +217,9 @@ func (h *Held) ExpectOtherWriters() {
 
 // Release unlocks the write queues. A second call does nothing.
 func (h *Held) Release() {
-	f, now := h.f, time.Now()
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	c, now := h.committer, time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for i := range h.parts {
 		wq := h.parts[i].queue
 		if wq == nil {
@@ -227,14 +227,14 @@ func (h *Held) Release() {
 		}
 		h.parts[i].queue = nil
 		if wq.entry != nil {
-			f.cache.account(wq.entry, now)
+			c.cache.account(wq.entry, now)
 		}
-		f.scheduleLocked(wq, now)
+		c.scheduleLocked(wq, now)
 	}
 }
 
 // clearStaleCacheLocked empties the cache after the database has changed incarnation or lost data.
-func (f *Committer) clearStaleCacheLocked() {
-	f.log.Warn("the database restarted, failed over or was restored; clearing the dedup cache")
-	f.cache.clear()
+func (c *Committer) clearStaleCacheLocked() {
+	c.log.Warn("the database restarted, failed over or was restored; clearing the dedup cache")
+	c.cache.clear()
 }

@@ -13,12 +13,12 @@ import (
 // StartKafka is StartFor for the batch of an idempotent Kafka producer, which must not be empty. All its frames are stored or
 // none: if some are duplicates, the others fail with kafkawire.ErrWithheld. All fail with kafkawire.ErrFenced if the
 // partition has a batch of a higher epoch.
-func (f *Committer) StartKafka(span tracing.Span, p store.Partition, from *kafkawire.Producer,
+func (c *Committer) StartKafka(span tracing.Span, p store.Partition, from *kafkawire.Producer,
 	frames []segment.Frame, out []Result, done func(),
 ) {
 	q := newPush(frames, out[:len(frames)], done)
 	q.span, q.producer = span, from
-	f.start(&p, q)
+	c.start(&p, q)
 }
 
 // withholdRepeatedProducers leaves each Kafka producer one push in a batch that is being built. The database checks a push

@@ -9,11 +9,11 @@ import (
 
 // flushLoop takes bundles and flushes them until stopC closes. The first maxFlushes flushers wake for any push. The others
 // wake only to open a lane: if they too raced for the first push after a flush, bundles would be smaller.
-func (f *Committer) flushLoop(index int, stopC <-chan struct{}) {
-	w := &worker{f: f, index: index}
-	idleC := f.wakeC
+func (c *Committer) flushLoop(index int, stopC <-chan struct{}) {
+	w := &worker{committer: c, index: index}
+	idleC := c.wakeC
 	if index >= maxFlushes {
-		idleC = f.laneC
+		idleC = c.laneC
 	}
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -47,73 +47,73 @@ func (f *Committer) flushLoop(index int, stopC <-chan struct{}) {
 // take fills the worker with the next bundle. If there is work but it should wait for the flush in flight, take returns
 // how long.
 func (w *worker) take() (delay time.Duration, ok bool) {
-	f := w.f
-	if f.cfg.Paused != nil && f.cfg.Paused() {
+	c := w.committer
+	if c.cfg.Paused != nil && c.cfg.Paused() {
 		return pausePoll, false
 	}
 	now := time.Now()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.timed == w {
-		f.timed = nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.timed == w {
+		c.timed = nil
 	}
 	if delay, due := w.flushDueLocked(now); !due {
 		return delay, false
 	}
-	size, eligible := f.bundleLimitsLocked()
-	bytes := w.fillLocked(size, f.cfg.MaxBundlePartitions, eligible)
+	size, eligible := c.bundleLimitsLocked()
+	bytes := w.fillLocked(size, c.cfg.MaxBundlePartitions, eligible)
 	if len(w.batches) == 0 {
 		return 0, false
 	}
-	f.inFlight++
-	f.flights[w.index] = flight{now, bytes, w.markDominantLocked()}
-	f.openLaneLocked()
+	c.inFlight++
+	c.flights[w.index] = flight{now, bytes, w.markDominantLocked()}
+	c.openLaneLocked()
 	return 0, true
 }
 
 // flushDueLocked reports whether the worker may start a flush. If not, delay is when it should ask again; 0 means at the next push.
 func (w *worker) flushDueLocked(now time.Time) (delay time.Duration, due bool) {
-	f := w.f
-	f.armed = false
-	lane := f.laneDueLocked()
-	if f.ready.Len() == 0 || f.inFlight >= maxFlushes && !lane {
+	c := w.committer
+	c.armed = false
+	lane := c.laneDueLocked()
+	if c.ready.Len() == 0 || c.inFlight >= maxFlushes && !lane {
 		return 0, false
 	}
-	if f.inFlight == 0 {
+	if c.inFlight == 0 {
 		return 0, true
 	}
-	other := f.largestFlightLocked()
-	delay = f.pace.secondFlushDelay(now.Sub(other.started), f.waiting)
+	other := c.largestFlightLocked()
+	delay = c.pace.secondFlushDelay(now.Sub(other.started), c.waiting)
 	if delay <= 0 || other.bytes >= largeFlush || lane {
-		f.stats.Seconds++
+		c.stats.Seconds++
 		return 0, true
 	}
-	f.armed = true
-	if f.timed != nil { // one timer is enough, and this flusher stays free for the next push
+	c.armed = true
+	if c.timed != nil { // one timer is enough, and this flusher stays free for the next push
 		return 0, false
 	}
-	f.timed = w
+	c.timed = w
 	return delay, false
 }
 
 // bundleLimitsLocked returns the size of the next bundle, and which tenants may fill it; nil means all. Beside a bulk flush in a
 // contended database, it is an express bundle of small pushes. Tenants that will overtake a slow flush get a bundle of their own.
-func (f *Committer) bundleLimitsLocked() (size int64, eligible func(tenant uuid.UUID, need int64) bool) {
-	if f.largestFlightLocked().bytes >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
-		return min(f.cfg.MaxBundleBytes, expressFlush), smallPush
+func (c *Committer) bundleLimitsLocked() (size int64, eligible func(tenant uuid.UUID, need int64) bool) {
+	if c.largestFlightLocked().bytes >= bulkFlush && c.cfg.Contended != nil && c.cfg.Contended() {
+		return min(c.cfg.MaxBundleBytes, expressFlush), smallPush
 	}
-	if f.othersWillOvertakeLocked() {
-		signal(f.overtakeC)
-		return f.cfg.MaxBundleBytes, f.cannotOvertakeLocked
+	if c.othersWillOvertakeLocked() {
+		signal(c.overtakeC)
+		return c.cfg.MaxBundleBytes, c.cannotOvertakeLocked
 	}
-	return f.cfg.MaxBundleBytes, nil
+	return c.cfg.MaxBundleBytes, nil
 }
 
 func smallPush(_ uuid.UUID, need int64) bool { return need <= expressFlush }
 
 // largestFlightLocked returns the largest flush in flight, or zero.
-func (f *Committer) largestFlightLocked() (largest flight) {
-	for _, fl := range f.flights {
+func (c *Committer) largestFlightLocked() (largest flight) {
+	for _, fl := range c.flights {
 		if fl.bytes > largest.bytes {
 			largest = fl
 		}
@@ -122,11 +122,11 @@ func (f *Committer) largestFlightLocked() (largest flight) {
 }
 
 // laneDueLocked reports whether so many partitions wait that another flush should run beside those in flight.
-func (f *Committer) laneDueLocked() bool { return f.governor.MayOpen(f.inFlight, f.ready.Len()) }
+func (c *Committer) laneDueLocked() bool { return c.governor.MayOpen(c.inFlight, c.ready.Len()) }
 
-func (f *Committer) openLaneLocked() {
-	if f.laneDueLocked() {
-		signal(f.laneC)
+func (c *Committer) openLaneLocked() {
+	if c.laneDueLocked() {
+		signal(c.laneC)
 	}
 }
 
@@ -134,16 +134,16 @@ func (f *Committer) openLaneLocked() {
 // queues as its credit pays for. A queue with pushes left stays first for its tenant and continues in the next turn. So
 // tenants share the bundle, and room that one leaves goes to the others. It returns the bundle's size.
 func (w *worker) fillLocked(size int64, partitions int, eligible func(tenant uuid.UUID, need int64) bool) int64 {
-	f := w.f
+	c := w.committer
 	room := size
 	for room > 0 {
-		wq, credit, ok := f.ready.NextOf(eligible)
+		wq, credit, ok := c.ready.NextOf(eligible)
 		if !ok {
 			break
 		}
 		if wq.retry == nil && !wq.hasPushes() { // emptied by GiveBack or Withdraw
-			f.ready.Take(0)
-			f.scheduleLocked(wq, time.Time{})
+			c.ready.Take(0)
+			c.scheduleLocked(wq, time.Time{})
 			continue
 		}
 		var cost int64
@@ -152,7 +152,7 @@ func (w *worker) fillLocked(size int64, partitions int, eligible func(tenant uui
 			if len(w.batches) == partitions {
 				break
 			}
-			f.cache.attach(wq)
+			c.cache.attach(wq)
 			cost = partitionCost
 		}
 		bytes, done := wq.takeLocked(min(room, credit-cost), len(w.batches) == 0)
@@ -164,18 +164,18 @@ func (w *worker) fillLocked(size int64, partitions int, eligible func(tenant uui
 		}
 		room -= bytes
 		if cost += bytes; done {
-			f.ready.Take(cost)
+			c.ready.Take(cost)
 		} else {
-			f.ready.Spend(cost)
+			c.ready.Spend(cost)
 		}
 	}
 	for _, bt := range w.batches {
 		wq := bt.queue
 		if wq.partial() {
-			f.ready.Drop(wq.part.Tenant) // it is still first in its tenant's queue
+			c.ready.Drop(wq.part.Tenant) // it is still first in its tenant's queue
 		}
 		_, frames := wq.detachBatchLocked()
-		f.waiting -= frames
+		c.waiting -= frames
 	}
 	return size - room
 }

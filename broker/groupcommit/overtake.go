@@ -17,8 +17,8 @@ const (
 
 // markDominantLocked reports whether the worker's bundle is slow and mostly one tenant's, and if so lets other tenants overtake it.
 func (w *worker) markDominantLocked() bool {
-	f := w.f
-	if f.pace.typical < slowFlush {
+	c := w.committer
+	if c.pace.typical < slowFlush {
 		return false
 	}
 	tenant := w.batches[len(w.batches)-1].queue.part.Tenant // tenants take turns, so the longest backlog ends the bundle
@@ -31,37 +31,37 @@ func (w *worker) markDominantLocked() bool {
 	if own < overtakingPartitions || 4*own < 3*len(w.batches) {
 		return false
 	}
-	f.dominant = tenant
-	f.dominated++
+	c.dominant = tenant
+	c.dominated++
 	return true
 }
 
 // mayOvertakeLocked reports whether a flush of another tenant is in flight that this one need not wait for.
-func (f *Committer) mayOvertakeLocked(tenant uuid.UUID) bool {
-	return f.dominated > 0 && tenant != f.dominant
+func (c *Committer) mayOvertakeLocked(tenant uuid.UUID) bool {
+	return c.dominated > 0 && tenant != c.dominant
 }
 
 // othersWillOvertakeLocked reports whether the other tenants' ready write queues fit into one overtaking bundle. A lane that took
 // them would make them wait for the dominant tenant's backlog.
-func (f *Committer) othersWillOvertakeLocked() bool {
-	return f.dominated > 0 && f.ready.Len()-f.ready.LenOf(f.dominant) <= overtakingPartitions
+func (c *Committer) othersWillOvertakeLocked() bool {
+	return c.dominated > 0 && c.ready.Len()-c.ready.LenOf(c.dominant) <= overtakingPartitions
 }
 
 // cannotOvertakeLocked selects the pushes that no overtaking bundle takes.
-func (f *Committer) cannotOvertakeLocked(tenant uuid.UUID, need int64) bool {
-	return !f.canOvertakeLocked(tenant, need)
+func (c *Committer) cannotOvertakeLocked(tenant uuid.UUID, need int64) bool {
+	return !c.canOvertakeLocked(tenant, need)
 }
 
-func (f *Committer) canOvertakeLocked(tenant uuid.UUID, need int64) bool {
-	return smallPush(tenant, need) && f.mayOvertakeLocked(tenant)
+func (c *Committer) canOvertakeLocked(tenant uuid.UUID, need int64) bool {
+	return smallPush(tenant, need) && c.mayOvertakeLocked(tenant)
 }
 
 // overtakeLoop flushes overtaking bundles until stopC closes. They count neither as flights nor towards the pace.
-func (f *Committer) overtakeLoop(stopC <-chan struct{}) {
-	w := &worker{f: f, index: len(f.flights)}
+func (c *Committer) overtakeLoop(stopC <-chan struct{}) {
+	w := &worker{committer: c, index: len(c.flights)}
 	for {
 		select {
-		case <-f.overtakeC:
+		case <-c.overtakeC:
 		case <-stopC:
 			return
 		}
@@ -72,13 +72,13 @@ func (f *Committer) overtakeLoop(stopC <-chan struct{}) {
 }
 
 func (w *worker) takeOvertaking() bool {
-	f := w.f
-	if f.cfg.Paused != nil && f.cfg.Paused() {
+	c := w.committer
+	if c.cfg.Paused != nil && c.cfg.Paused() {
 		return false
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	size := min(f.cfg.MaxBundleBytes, expressFlush)
-	w.fillLocked(size, overtakingPartitions, f.canOvertakeLocked)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	size := min(c.cfg.MaxBundleBytes, expressFlush)
+	w.fillLocked(size, overtakingPartitions, c.canOvertakeLocked)
 	return len(w.batches) > 0
 }

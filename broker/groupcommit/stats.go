@@ -35,21 +35,21 @@ type Stats struct {
 }
 
 // Stats returns the counters and gauges.
-func (f *Committer) Stats() Stats {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s := f.stats
-	s.InFlight = f.inFlight
-	s.Pending = f.pending
-	s.PendingBytes = f.budget.Used()
-	s.PendingTenants = f.budget.Owners()
-	s.Turns = f.ready.Turns()
-	s.Refused = f.budget.Refused()
-	s.Reading = f.loads.active + f.loads.queue.Len()
-	s.CachePartitions = len(f.cache.entries)
-	s.CacheBytes = f.cache.bytes
-	s.Evictions = f.cache.evictions
-	s.CacheTooSmall = f.overflows >= overflowSearches && time.Since(f.overflowAt) < overflowQuiet
+func (c *Committer) Stats() Stats {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.stats
+	s.InFlight = c.inFlight
+	s.Pending = c.pending
+	s.PendingBytes = c.budget.Used()
+	s.PendingTenants = c.budget.Owners()
+	s.Turns = c.ready.Turns()
+	s.Refused = c.budget.Refused()
+	s.Reading = c.loads.active + c.loads.queue.Len()
+	s.CachePartitions = len(c.cache.entries)
+	s.CacheBytes = c.cache.bytes
+	s.Evictions = c.cache.evictions
+	s.CacheTooSmall = c.overflows >= overflowSearches && time.Since(c.overflowAt) < overflowQuiet
 	return s
 }
 

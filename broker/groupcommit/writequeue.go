@@ -111,41 +111,41 @@ func (wq *writeQueue) isOtherPartition(p *store.Partition) bool {
 	return wq != nil && wq.part.UID != p.UID
 }
 
-func (f *Committer) newQueueLocked(id int64) *writeQueue {
+func (c *Committer) newQueueLocked(id int64) *writeQueue {
 	var wq *writeQueue
-	if n := len(f.spare); n > 0 {
-		wq, f.spare = f.spare[n-1], f.spare[:n-1]
+	if n := len(c.spare); n > 0 {
+		wq, c.spare = c.spare[n-1], c.spare[:n-1]
 	} else {
 		wq = new(writeQueue)
 	}
-	f.queues[id] = wq
+	c.queues[id] = wq
 	return wq
 }
 
 // scheduleLocked chooses the next state of a write queue that is not in use.
-func (f *Committer) scheduleLocked(wq *writeQueue, now time.Time) {
-	f.cache.attach(wq)
+func (c *Committer) scheduleLocked(wq *writeQueue, now time.Time) {
+	c.cache.attach(wq)
 	switch {
 	case wq.retry != nil && wq.retry.alone:
-		f.startBlockingCallLocked(wq)
+		c.startBlockingCallLocked(wq)
 	case wq.retry != nil && !wq.retry.unverified:
-		f.makeReadyLocked(wq)
-	case f.needsLoadLocked(wq, &now):
+		c.makeReadyLocked(wq)
+	case c.needsLoadLocked(wq, &now):
 		wq.state = queueLoading
-		f.loads.queue.Push(wq.part.Tenant, wq)
-		f.startLoadsLocked()
+		c.loads.queue.Push(wq.part.Tenant, wq)
+		c.startLoadsLocked()
 	case wq.retry != nil:
-		f.startBlockingCallLocked(wq)
-	case f.grantLocked(wq):
+		c.startBlockingCallLocked(wq)
+	case c.grantLocked(wq):
 	case wq.hasPushes():
-		f.makeReadyLocked(wq)
+		c.makeReadyLocked(wq)
 	default:
-		f.retireLocked(wq, now)
+		c.retireLocked(wq, now)
 	}
 }
 
 // giveBackLocked moves the pushes that no flush has taken to back. An emptied write queue stays scheduled until its turn.
-func (f *Committer) giveBackLocked(wq *writeQueue, back []*push) []*push {
+func (c *Committer) giveBackLocked(wq *writeQueue, back []*push) []*push {
 	empty := func(from *[]*push) {
 		back = append(back, *from...)
 		clear(*from)
@@ -155,10 +155,10 @@ func (f *Committer) giveBackLocked(wq *writeQueue, back []*push) []*push {
 	empty(&wq.unsure)
 	empty(&wq.pending)
 	for _, q := range back[counted:] {
-		f.waiting -= len(q.frames)
+		c.waiting -= len(q.frames)
 	}
 	if wq.state == queueReady || wq.state == queueLoading {
-		empty(&wq.suspects) // a flush took them once, so they are not in f.waiting
+		empty(&wq.suspects) // a flush took them once, so they are not in c.waiting
 	}
 	return back
 }
@@ -168,19 +168,19 @@ func (wq *writeQueue) hasPushes() bool {
 	return len(wq.pending) > 0 || len(wq.unsure) > 0 || len(wq.suspects) > 0
 }
 
-func (f *Committer) makeReadyLocked(wq *writeQueue) {
+func (c *Committer) makeReadyLocked(wq *writeQueue) {
 	wq.state = queueReady
-	f.ready.Push(wq.part.Tenant, wq)
-	if f.inFlight == 0 {
-		signal(f.wakeC)
-	} else if f.inFlight < maxFlushes && !f.armed {
-		f.armed = true
-		signal(f.wakeC)
+	c.ready.Push(wq.part.Tenant, wq)
+	if c.inFlight == 0 {
+		signal(c.wakeC)
+	} else if c.inFlight < maxFlushes && !c.armed {
+		c.armed = true
+		signal(c.wakeC)
 	}
-	if f.mayOvertakeLocked(wq.part.Tenant) {
-		signal(f.overtakeC)
+	if c.mayOvertakeLocked(wq.part.Tenant) {
+		signal(c.overtakeC)
 	}
-	f.openLaneLocked()
+	c.openLaneLocked()
 }
 
 // signal wakes one receiver of c, now or when it next waits.
@@ -191,16 +191,16 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-func (f *Committer) retireLocked(wq *writeQueue, now time.Time) {
-	delete(f.queues, wq.part.ID)
+func (c *Committer) retireLocked(wq *writeQueue, now time.Time) {
+	delete(c.queues, wq.part.ID)
 	if wq.entry != nil {
 		if now.IsZero() {
 			now = time.Now()
 		}
-		f.cache.release(wq.entry, now)
+		c.cache.release(wq.entry, now)
 	}
 	*wq = writeQueue{pending: wq.pending[:0], unsure: wq.unsure[:0], suspects: wq.suspects[:0], holders: wq.holders[:0]}
-	if len(f.spare) < maxSpare && cap(wq.pending) <= 256 && cap(wq.suspects) <= 256 {
-		f.spare = append(f.spare, wq)
+	if len(c.spare) < maxSpare && cap(wq.pending) <= 256 && cap(wq.suspects) <= 256 {
+		c.spare = append(c.spare, wq)
 	}
 }

@@ -321,7 +321,7 @@ var All = append([]Mutant{
 		"a deleted queue keeps its place",
 		[]Edit{
 			{"proxy/forward_settle.go", "		g.limiter.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
-			{"quota/load.go", "	return !early && g.ensureNames(ctx, c, true) == nil", "	return early && g.ensureNames(ctx, c, true) == nil"},
+			{"quota/load.go", "	return !early && lim.ensureNames(ctx, c, true) == nil", "	return early && lim.ensureNames(ctx, c, true) == nil"},
 		},
 		Kill{Run: gates("G3", "none", "-load", "20s"), Rule: "C5"}.
 			andTest("./proxy", "TestDeliveriesAndDeletionsReachTheLedger"),
