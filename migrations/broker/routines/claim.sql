@@ -2,7 +2,7 @@
 -- Partitions whose log may hold encrypted messages are leased under auto ack too: what cannot be decrypted must not be
 -- passed over, so the broker settles the lease itself once it has opened them.
 --
--- Wishes: one array element per pop; p_bytes bounds the payload of what it takes. Candidates: p_wish[i] is the 1-based
+-- The first seven arrays have one element per pop; p_bytes bounds the payload of what it takes. Candidates: p_wish[i] is the 1-based
 -- pop that wants partition p_candidate[i], in order of preference, under the lease time, the delay and the window of
 -- the partition's queue; p_window_full[i] messages end the window before its time, 0 never. p_queue[i] is that queue, 0
 -- whichever it is, and p_queue_uid[i] its uid or NULL: a partition of another one is missing.
@@ -31,6 +31,19 @@
 --
 -- Each stage keeps a row per candidate. One named with_X adds facts, and one named within_X cuts the range to a limit. The last three
 -- lock the chosen cursors, admit suspects and write the leases.
+--
+-- The stages compute these offsets. In the example, a pop wants 10 messages of a queue with a delay. The cursor is at 14, and the
+-- segments are 10..19, 20..22 and 23..40, of which the last is not due yet.
+--
+--   want     15  candidates          the first offset after the cursor that retention has kept
+--   reach    40  candidates          the last that a batch may have: the partition's end, or the one before another group's replay
+--   head     10  with_first_segment  the base of the segment that has `want`, or else of the next one
+--   start    15  with_first_segment  the first that exists from `want` on
+--   tail     22  with_visible_end    the last that is due
+--   through  22  within_batch        the last that fits into the batch; within_bytes may lower it
+--   first    15  with_size_estimate  the first that is delivered: `start`, or `through` for a conflating pop
+--
+-- The pop leases 15..22, and gets the first two segments. A later candidate of that pop may add two messages.
 --
 -- Rows: first one per candidate with what the snapshot says, then one per delivered segment of what was taken; a
 -- candidate of the second kind is taken whatever its first row says. 00_constants.sql names the states.
@@ -68,16 +81,16 @@ BEGIN
     WITH candidates AS (
         -- What the snapshot shows of each candidate. want is the first offset that can exist behind the cursor, and reach the last
         -- that a batch may have. passed is NULL unless the group skips replays at the cursor, and then the last of them.
-        SELECT c.pos, c.wish, c.id, p_group[c.wish] AS grp, p_budget[c.wish] AS budget,
-               p_conflate[c.wish] AS conflate, p.uid, p.name, p.last_offset, p.retained_bytes, p.sealed, k.committed, k.lease_expires_at,
+        SELECT c.pos, c.pop, c.id, p_group[c.pop] AS grp, p_budget[c.pop] AS budget,
+               p_conflate[c.pop] AS conflate, p.uid, p.name, p.last_offset, p.retained_bytes, p.sealed, k.committed, k.lease_expires_at,
                k.version, k.retry_at, k.history, k.expired, k.exhausted_at, p.queue_id,
                CASE WHEN queen.is_suspect(k.expired) AND k.exhausted_at IS NULL AND NOT p.paused AND (k.retry_at > v_now) IS NOT TRUE
-                    THEN queen.admit_suspect(p.queue_id, c.id, p_group[c.wish], k.expired, coalesce(k.lease_expires_at, v_now), NULL)
+                    THEN queen.admit_suspect(p.queue_id, c.id, p_group[c.pop], k.expired, coalesce(k.lease_expires_at, v_now), NULL)
                END AS held_until,
                coalesce(k.want, p.log_start) AS want, nullif(k.want, greatest(k.committed + 1, p.log_start)) - 1 AS passed,
                CASE WHEN (p.last_replay >= k.want) IS NOT TRUE THEN p.last_offset
-                    WHEN p_conflate[c.wish] THEN queen.nearest_job(c.id, p_group[c.wish], p.last_offset, p_backward => true)
-                    ELSE queen.before_skipped(c.id, p_group[c.wish], k.want, least(p.last_offset, k.want + p_budget[c.wish])) END AS reach,
+                    WHEN p_conflate[c.pop] THEN queen.nearest_job(c.id, p_group[c.pop], p.last_offset, p_backward => true)
+                    ELSE queen.before_skipped(c.id, p_group[c.pop], k.want, least(p.last_offset, k.want + p_budget[c.pop])) END AS reach,
                p.last_replay,
                CASE WHEN p_window_ms[c.pos] > 0
                      AND (p_window_full[c.pos] <= 0
@@ -90,12 +103,12 @@ BEGIN
                     WHEN k.lease_expires_at > v_now THEN queen.state_leased()
                     WHEN p.last_offset <= k.committed THEN queen.state_empty()
                     ELSE queen.state_chosen() END AS state
-          FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(wish, id, pos)
+          FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(pop, id, pos)
           LEFT JOIN LATERAL (
                 -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
                 SELECT p.id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed, p.queue_id, p.last_replay,
                        EXISTS (SELECT FROM queen.paused_groups z
-                                WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.wish] OFFSET 0) AS paused
+                                WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.pop] OFFSET 0) AS paused
                   FROM queen.log_partitions p
                  WHERE p.id = c.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
                    AND (p_queue_uid[c.pos] IS NULL OR p_queue_uid[c.pos] = coalesce(p.queue_uid, queen.queue_uid(p.queue_id)))
@@ -103,7 +116,7 @@ BEGIN
           LEFT JOIN LATERAL (
                 SELECT k.*, e.expired,
                        CASE WHEN p_max_deliveries[c.pos] BETWEEN 1 AND e.expired AND k.alone_at IS NOT NULL
-                             AND queen.caused_expiry(p.queue_id, c.id, p_group[c.wish], k.worker_id, least(k.lease_acquired_at, k.lease_expires_at))
+                             AND queen.caused_expiry(p.queue_id, c.id, p_group[c.pop], k.worker_id, least(k.lease_acquired_at, k.lease_expires_at))
                             THEN k.alone_at END AS exhausted_at
                   FROM (SELECT k.committed, k.xmin AS version, k.retry_at, k.worker_id, k.lease_acquired_at,
                                CASE WHEN p.last_replay > k.committed
@@ -116,11 +129,11 @@ BEGIN
                                     THEN queen.past_deliveries(k.earlier_deliveries, k.delivered_to, k.batch_end IS NOT NULL, k.committed)
                                END AS history
                           FROM queen.log_consumers k
-                         WHERE k.partition_id = p.id AND k.consumer_group = p_group[c.wish] LIMIT 1) k
+                         WHERE k.partition_id = p.id AND k.consumer_group = p_group[c.pop] LIMIT 1) k
                  CROSS JOIN LATERAL (
-                        SELECT CASE WHEN k.history IS NOT NULL AND NOT p_auto[c.wish] THEN queen.expiries_against(p.queue_id, k.history,
-                                    CASE WHEN NOT p_conflate[c.wish] THEN k.want WHEN p.last_replay > k.committed
-                                         THEN queen.nearest_job(p.id, p_group[c.wish], p.last_offset, p_backward => true) ELSE p.last_offset END,
+                        SELECT CASE WHEN k.history IS NOT NULL AND NOT p_auto[c.pop] THEN queen.expiries_against(p.queue_id, k.history,
+                                    CASE WHEN NOT p_conflate[c.pop] THEN k.want WHEN p.last_replay > k.committed
+                                         THEN queen.nearest_job(p.id, p_group[c.pop], p.last_offset, p_backward => true) ELSE p.last_offset END,
                                     p_max_deliveries[c.pos]) END AS expired) e
                  LIMIT 1) k ON true
     ), with_first_segment AS (
@@ -148,11 +161,11 @@ BEGIN
         --
         -- A window gathers for so long from the oldest message that waits: counted from the newest one, a partition that
         -- is written without pause would never deliver. One in which enough has gathered has none.
-        SELECT h.*, h.state = queen.state_chosen() AND h.head IS NULL AS hollow,
+        SELECT h.*, h.state = queen.state_chosen() AND h.head IS NULL AS emptied,
                h.state = queen.state_chosen() AND h.head IS NOT NULL AND (h.delay IS NULL OR h.head_at + h.delay <= v_now)
                    AND (h.gather IS NULL OR h.head_at + h.gather <= v_now) AND (h.retry_at > v_now) IS NOT TRUE
                    AND h.held_until IS NULL AS open,
-               greatest(h.head_at + greatest(h.delay, h.gather), h.retry_at, h.held_until) AS ripe_at,
+               greatest(h.head_at + greatest(h.delay, h.gather), h.retry_at, h.held_until) AS due_at,
                queen.is_isolated(h.expired, p_max_deliveries[h.pos]) IS TRUE AS isolated
           FROM with_first_segment h
     ), with_earlier_counts AS (
@@ -163,19 +176,19 @@ BEGIN
                count(*) FILTER (WHERE g.open) OVER earlier AS open_before,
                count(*) FILTER (WHERE g.open AND g.isolated) OVER earlier AS isolated_before
           FROM with_gates g
-        WINDOW earlier AS (PARTITION BY g.wish ORDER BY g.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
+        WINDOW earlier AS (PARTITION BY g.pop ORDER BY g.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
     ), with_visible_end AS (
         -- How far a chosen candidate reaches. With a delay only the segments say; they are read up to the budget.
         SELECT r.*, CASE WHEN r.isolated AND NOT r.conflate THEN r.start
                          WHEN r.delay IS NULL THEN r.reach
-                         WHEN NOT r.conflate THEN CASE WHEN d.ripe_end > r.reach THEN r.reach ELSE d.ripe_end END
+                         WHEN NOT r.conflate THEN CASE WHEN d.due_end > r.reach THEN r.reach ELSE d.due_end END
                          WHEN NOT r.open OR r.sure_before >= r.budget THEN NULL
                          WHEN r.last_replay >= r.start THEN queen.nearest_job(
                              r.id, r.grp, queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond'), p_backward => true)
                          ELSE queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond') END AS tail
           FROM with_earlier_counts r
           LEFT JOIN LATERAL (
-                SELECT max(g.end_offset) AS ripe_end FROM queen.log_segments g
+                SELECT max(g.end_offset) AS due_end FROM queen.log_segments g
                  WHERE r.delay IS NOT NULL AND NOT r.conflate AND r.open AND r.sure_before < r.budget
                    AND g.partition_id = r.id AND g.base_offset >= r.head
                    AND g.base_offset < r.start + r.budget - r.sure_before
@@ -183,19 +196,19 @@ BEGIN
     ), within_batch AS (
         SELECT c.*, CASE WHEN c.conflate THEN c.tail ELSE least(c.tail, c.start + c.budget - c.taken_before - 1)::bigint END AS through,
                c.open AND c.taken_before < c.budget AND c.isolated_before = 0 AND (c.open_before = 0 OR NOT c.isolated)
-                   AND (p_partitions[c.wish] <= 0 OR c.open_before < p_partitions[c.wish]) AS chosen
+                   AND (p_partitions[c.pop] <= 0 OR c.open_before < p_partitions[c.pop]) AS chosen
           FROM (SELECT r.*, coalesce(sum(CASE WHEN NOT r.open THEN NULL WHEN r.conflate THEN 1 ELSE r.tail - r.start + 1 END)
                                    OVER earlier, 0) AS taken_before
                   FROM with_visible_end r
-                WINDOW earlier AS (PARTITION BY r.wish ORDER BY r.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)) c
+                WINDOW earlier AS (PARTITION BY r.pop ORDER BY r.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)) c
     ), with_size_estimate AS (
         -- Segments are weighed only where all that the chosen partitions retain could be too much. first is where
         -- delivery begins, and its segment.
-        SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > p_bytes[c.wish] AS heavy,
-               sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > nullif(p_memory[c.wish], 0) AS may_overflow,
-               bool_or(c.state = queen.state_unseeded() AND c.last_offset >= c.want) OVER pop
-                   AND sum(CASE WHEN c.conflate THEN 1 ELSE c.through - c.start + 1 END) FILTER (WHERE c.chosen) OVER pop < c.budget
-                   AND (p_partitions[c.wish] <= 0 OR count(*) FILTER (WHERE c.chosen) OVER pop < p_partitions[c.wish]) AS seed_first,
+        SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER same_pop > p_bytes[c.pop] AS heavy,
+               sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER same_pop > nullif(p_memory[c.pop], 0) AS may_overflow,
+               bool_or(c.state = queen.state_unseeded() AND c.last_offset >= c.want) OVER same_pop
+                   AND sum(CASE WHEN c.conflate THEN 1 ELSE c.through - c.start + 1 END) FILTER (WHERE c.chosen) OVER same_pop < c.budget
+                   AND (p_partitions[c.pop] <= 0 OR count(*) FILTER (WHERE c.chosen) OVER same_pop < p_partitions[c.pop]) AS seed_first,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first,
                CASE WHEN c.conflate AND c.chosen THEN (
                     SELECT g.base_offset FROM queen.log_segments g
@@ -203,7 +216,7 @@ BEGIN
                      ORDER BY g.base_offset DESC LIMIT 1)
                     ELSE c.head END AS first_base
           FROM within_batch c
-        WINDOW pop AS (PARTITION BY c.wish)
+        WINDOW same_pop AS (PARTITION BY c.pop)
     ), with_bytes AS (
         -- A part of a segment weighs its share of it.
         SELECT s.*, b.bytes
@@ -214,82 +227,82 @@ BEGIN
                   FROM queen.log_segments g
                  WHERE s.heavy AND g.partition_id = s.id AND g.base_offset >= s.first_base AND g.base_offset <= s.through) b ON true
     ), with_bytes_left AS (
-        SELECT w.*, p_bytes[w.wish] - coalesce(sum(w.bytes) OVER earlier, 0) AS room,
-               w.heavy AND coalesce(sum(w.bytes) OVER earlier, 0) = 0 AS foremost
+        SELECT w.*, p_bytes[w.pop] - coalesce(sum(w.bytes) OVER earlier, 0) AS room,
+               w.heavy AND coalesce(sum(w.bytes) OVER earlier, 0) = 0 AS begins_pop
           FROM with_bytes w
-        WINDOW earlier AS (PARTITION BY w.wish ORDER BY w.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
+        WINDOW earlier AS (PARTITION BY w.pop ORDER BY w.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
     ), within_bytes AS (
         -- What is too heavy ends with the last message that fits; the very first message of a pop always does.
-        SELECT r.pos, r.wish, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
-               r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto, r.may_overflow,
+        SELECT r.pos, r.pop, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
+               r.emptied, r.open, r.due_at, r.start, r.first, r.first_base, p_auto[r.pop] AND NOT r.sealed AS auto, r.may_overflow,
                r.version, r.history, r.expired, r.exhausted_at, r.queue_id, r.held_until, r.passed,
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
                r.chosen AND NOT r.seed_first
-                   AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
+                   AND (NOT r.heavy OR r.bytes <= r.room OR r.begins_pop OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
           FROM with_bytes_left r
           LEFT JOIN LATERAL (
                 SELECT max(g.low + g.n - 1)::bigint AS reach
                   FROM (SELECT g.low,
                                CASE WHEN g.bytes <= g.room THEN g.high - g.low + 1
                                     ELSE greatest(floor(g.room * (g.high - g.low + 1) / greatest(g.bytes, 1)),
-                                                  CASE WHEN r.foremost AND g.low = r.first THEN 1 ELSE 0 END) END AS n
+                                                  CASE WHEN r.begins_pop AND g.low = r.first THEN 1 ELSE 0 END) END AS n
                           FROM (SELECT g.low, g.high, g.bytes, r.room - coalesce(sum(g.bytes) OVER (
                                            ORDER BY g.low ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS room
                                   FROM (SELECT greatest(g.base_offset, r.first) AS low, least(g.end_offset, r.through) AS high,
                                                g.raw_bytes * (least(g.end_offset, r.through) - greatest(g.base_offset, r.first) + 1)
                                                / (g.end_offset - g.base_offset + 1) AS bytes
                                           FROM queen.log_segments g
-                                         WHERE r.heavy AND r.bytes > r.room AND (r.room > 0 OR r.foremost)
+                                         WHERE r.heavy AND r.bytes > r.room AND (r.room > 0 OR r.begins_pop)
                                            AND g.partition_id = r.id AND g.base_offset >= r.first_base AND g.base_offset <= r.through) g
                                ) g
                        ) g
                  WHERE g.n > 0) f ON true
     ), within_memory AS MATERIALIZED (
-        SELECT t.*, t.wanted AND (t.memory > p_memory[t.wish]) IS NOT TRUE AS chosen
+        SELECT t.*, t.wanted AND (t.memory > p_memory[t.pop]) IS NOT TRUE AS chosen
           FROM (SELECT t.*, sum(CASE WHEN t.wanted AND t.may_overflow THEN (
                             SELECT sum(g.raw_bytes) FROM queen.log_segments g
                              WHERE g.partition_id = t.id AND g.base_offset >= t.first_base AND g.base_offset <= t.through) END)
-                            OVER (PARTITION BY t.wish)::bigint AS memory,
-                       count(*) FILTER (WHERE t.wanted) OVER (PARTITION BY t.wish) AS partitions
+                            OVER (PARTITION BY t.pop)::bigint AS memory,
+                       count(*) FILTER (WHERE t.wanted) OVER (PARTITION BY t.pop) AS partitions
                   FROM within_bytes t) t
     ), locked AS MATERIALIZED (
-        SELECT c.pos, c.wish, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.hollow, c.last_offset, c.start, c.passed,
+        SELECT c.pos, c.pop, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.emptied, c.last_offset, c.start, c.passed,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first, c.first_base,
                c.through, c.history, c.partitions, c.queue_id, c.expired, coalesce(c.lease_expires_at, v_now) AS due,
                k.batch_retry_count AS failures, k.retry_offset,
                (c.exhausted_at = c.through) IS TRUE AS exhausted
           FROM within_memory c
           JOIN queen.log_consumers k ON k.partition_id = c.id AND k.consumer_group = c.grp
-         WHERE (c.chosen OR c.hollow) AND k.xmin = c.version
+         WHERE (c.chosen OR c.emptied) AND k.xmin = c.version
            AND k.committed = c.committed AND (k.lease_expires_at IS NULL OR k.lease_expires_at <= v_now)
          ORDER BY k.partition_id, k.consumer_group
            FOR NO KEY UPDATE OF k SKIP LOCKED
     ), admitted AS MATERIALIZED (
         -- Another pop of this call may have taken a suspect's turn. That looks like a lost lock, so the caller asks again.
         SELECT l.* FROM locked l
-         WHERE CASE WHEN queen.is_suspect(l.expired) AND NOT l.exhausted AND NOT l.hollow
-                    THEN queen.admit_suspect(l.queue_id, l.id, l.grp, l.expired, l.due, p_worker[l.wish]) END IS NULL
+         WHERE CASE WHEN queen.is_suspect(l.expired) AND NOT l.exhausted AND NOT l.emptied
+                    THEN queen.admit_suspect(l.queue_id, l.id, l.grp, l.expired, l.due, p_worker[l.pop]) END IS NULL
     ), leased AS (
-        -- A hollow partition, emptied by retention or left with other groups' replays, is sealed: its cursor goes to the end, else
-        -- it would look pending for ever.
+        -- A partition is emptied if retention has removed all its pending messages, or only other groups' replays remain. Its cursor
+        -- goes to the end, or it would look pending for ever.
         UPDATE queen.log_consumers k
-           SET committed = CASE WHEN l.hollow THEN l.last_offset WHEN l.auto THEN l.through ELSE coalesce(l.passed, k.committed) END,
-               batch_end = CASE WHEN l.hollow OR l.auto THEN NULL ELSE l.through END,
-               worker_id = CASE WHEN l.hollow OR l.auto THEN NULL ELSE p_worker[l.wish] END,
-               lease_expires_at = CASE WHEN l.hollow OR l.auto THEN NULL
+           SET committed = CASE WHEN l.emptied THEN l.last_offset WHEN l.auto THEN l.through ELSE coalesce(l.passed, k.committed) END,
+               batch_end = CASE WHEN l.emptied OR l.auto THEN NULL ELSE l.through END,
+               worker_id = CASE WHEN l.emptied OR l.auto THEN NULL ELSE p_worker[l.pop] END,
+               lease_expires_at = CASE WHEN l.emptied OR l.auto THEN NULL
                                        ELSE v_now + p_lease_ms[l.pos] * interval '1 ms' END,
-               lease_acquired_at = CASE WHEN l.hollow OR l.auto THEN NULL ELSE v_now END,
-               lease_conflated = l.conflate AND NOT l.hollow,
-               batch_retry_count = CASE WHEN l.hollow OR l.auto THEN 0 ELSE k.batch_retry_count END,
-               attempt_offset = CASE WHEN l.hollow OR l.auto THEN NULL ELSE l.start END,
-               delivered_to = CASE WHEN NOT l.hollow THEN l.through END,
+               lease_acquired_at = CASE WHEN l.emptied OR l.auto THEN NULL ELSE v_now END,
+               lease_conflated = l.conflate AND NOT l.emptied,
+               batch_retry_count = CASE WHEN l.emptied OR l.auto THEN 0 ELSE k.batch_retry_count END,
+               attempt_offset = CASE WHEN l.emptied OR l.auto THEN NULL ELSE l.start END,
+               delivered_to = CASE WHEN NOT l.emptied THEN l.through END,
                earlier_deliveries = CASE WHEN queen.is_suspect(l.expired) IS NOT TRUE THEN l.history
-                                         WHEN queen.is_exempt_lease(l.id, l.grp, p_worker[l.wish]) THEN queen.cap_expiries(l.history, l.expired - 1)
+                                         WHEN queen.is_exempt_lease(l.id, l.grp, p_worker[l.pop]) THEN queen.cap_expiries(l.history, l.expired - 1)
                                          ELSE l.history END,
                last_expiry = coalesce(nullif(k.lease_expires_at, '-infinity'), k.last_expiry),
-               lease_alone = NOT l.hollow AND l.partitions = 1 AND l.first = l.through,
+               lease_alone = NOT l.emptied AND l.partitions = 1 AND l.first = l.through,
                total_consumed = k.total_consumed
-                              + CASE WHEN NOT l.hollow AND l.auto THEN l.through - coalesce(l.passed, k.committed) ELSE 0 END
+                              + CASE WHEN NOT l.emptied AND l.auto THEN l.through - coalesce(l.passed, k.committed) ELSE 0 END
           FROM admitted l
          WHERE k.partition_id = l.id AND k.consumer_group = l.grp
         RETURNING l.*, 1 + coalesce(queen.count_deliveries(l.history, l.first, false), 0)::integer AS attempt, k.lease_expires_at
@@ -301,7 +314,7 @@ BEGIN
                        ELSE queen.state_empty() END,
            c.uid, NULL::text, c.committed, NULL::bigint, CASE WHEN c.held_until IS NULL THEN 0 ELSE queen.suspect_level(c.expired) END,
            CASE WHEN c.state = queen.state_leased() THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
-           CASE WHEN c.state = queen.state_chosen() AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
+           CASE WHEN c.state = queen.state_chosen() AND NOT c.open AND NOT c.emptied THEN c.due_at END,
            c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory, NULL::bigint[], false, 0, NULL::bigint
       FROM within_memory c
     UNION ALL
@@ -314,5 +327,5 @@ BEGIN
             SELECT g.base_offset, g.end_offset, g.created_at, g.blob FROM queen.log_segments g
              WHERE g.partition_id = m.id AND g.base_offset >= m.first_base AND g.base_offset <= m.through
              ORDER BY g.base_offset) g
-     WHERE NOT m.hollow;
+     WHERE NOT m.emptied;
 END $$;
