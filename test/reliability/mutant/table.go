@@ -254,7 +254,7 @@ var All = append([]Mutant{
 		"the gateway's estimate of retained bytes refuses nothing",
 		[]Edit{
 			{"quota/internal/limit/storage.go", "return s.Blocked || s.Total(parts) >= cap }", "return s.Blocked }"},
-			{"quota/internal/decide/quotas.lua", "q.blocked or remaining(q, quota) <= 0", "q.blocked"},
+			{"quota/internal/decide/quotas.lua", "q.blocked or rest <= 0 or rest + floor(quota.limit / 10) < quota.amount", "q.blocked"},
 		},
 		Kill{Run: gates("G3", "none"), Rule: "C6"}.
 			andTest("./quota", "TestBytesInFlightCountForTheFleet"),
@@ -294,7 +294,7 @@ var All = append([]Mutant{
 	},
 	{
 		"some more polls wait than a plan has slots",
-		edit("quota/internal/decide/slots.lua", "parked >= slot.limit", "parked >= slot.limit + 5"),
+		edit("quota/internal/decide/slots.lua", "q.reserved_by_others = now, 0", "q.reserved_by_others = now, -5"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"}.
 			andTest("./quota", "TestSlotsAreSharedByTheFleet"),
 	},
@@ -330,7 +330,7 @@ var All = append([]Mutant{
 		"neither gateways nor brokers count queues and partitions",
 		[]Edit{
 			{"quota/limit_counts.go", "	if change.NewQueues > 0 && total > maximum {", "	if change.NewQueues > 0 && total < 0 {"},
-			{"quota/limit_counts.go", "	if change.Grows && int64(change.GrowsTo) > maximum {", "	if change.Grows && maximum < 0 {"},
+			{"quota/limit_counts.go", "	if int64(change.GrowsTo) > maximum {", "	if maximum < 0 {"},
 			{"quota/internal/decide/names.lua", "apply_mode(names.queue_mode,", "apply_mode(SKIP,"},
 			{"quota/internal/decide/names.lua", "apply_mode(names.partition_mode,", "apply_mode(SKIP,"},
 			{"broker/internal/authn/authn.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}", "caps := store.Caps{Grants: c.Grants}"},
