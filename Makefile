@@ -8,7 +8,7 @@ GOTEST := scripts/gotest.sh
 PROGRESS := scripts/progress.sh
 ALL_TAGS := smoke,system,long,compat,deploy,django,dotnet,rust,celery,adapters
 WEB := dashboard/web
-MANUAL := internal/manual/static/dist
+MANUAL := dashboard/manual/static/dist
 NPM_FLAGS := --no-audit --no-fund --no-update-notifier
 NPM := npm --prefix $(WEB) $(NPM_FLAGS)
 TS := sdk/typescript
@@ -56,13 +56,13 @@ $(MANUAL)/index.html: $(WEB)/node_modules/.build-packages bin/openapi.json $(she
 # Go's cache decides whether the program has changed. The file keeps its time unless its content changes.
 bin/openapi.json: FORCE | need-node
 	@mkdir -p $(@D)
-	@GOOS= GOARCH= go run ./proxy/control/internal/printopenapi > $@.new
+	@GOOS= GOARCH= go run ./controlplane/api/internal/printopenapi > $@.new
 	@cmp -s $@.new $@ && rm $@.new || mv $@.new $@
 
-sdk-packages: internal/sdkfiles/static/dist/index.json
+sdk-packages: dashboard/sdkfiles/static/dist/index.json
 
-internal/sdkfiles/static/dist/index.json: sdk/packaging/npm/package.json $(wildcard sdk/python/*.*) $(shell find sdk/python/queengate -name __pycache__ -prune -o -print)
-internal/sdkfiles/static/dist/index.json: sdk/packaging/go-sources.txt $(wildcard sdk/packaging/go/*) docs/guides/python.md docs/guides/go-client.md
+dashboard/sdkfiles/static/dist/index.json: sdk/packaging/npm/package.json $(wildcard sdk/python/*.*) $(shell find sdk/python/queengate -name __pycache__ -prune -o -print)
+dashboard/sdkfiles/static/dist/index.json: sdk/packaging/go-sources.txt $(wildcard sdk/packaging/go/*) docs/guides/python.md docs/guides/go-client.md
 	node sdk/packaging/pack.mjs
 
 # The list depends on the files that it named last time, and on their folders for files that are added or deleted.
@@ -113,7 +113,7 @@ dist: dashboard manual sdk-packages ## write archives, Debian and SDK packages a
 	scripts/dist.sh $(PLATFORMS)
 
 # The HTTP contract and logins, the gateway, and the broker with its store.
-QUICK_PACKAGES := ./test/e2e/... ./plans ./proxy ./proxy/auth ./proxy/login ./quota ./tls ./broker ./broker/store ./migrations
+QUICK_PACKAGES := ./test/e2e/... ./plans ./proxy ./proxy/auth ./controlplane/login ./quota ./tls ./broker ./broker/store ./migrations
 SHORT := -short
 
 # A test's build tag decides its group; see docs/testing.md. Many tests wait for leases, so more run at once than there are cores.

@@ -10,7 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/authn"
-	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/credentials/bearer"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -1,7 +1,7 @@
 package broker
 
 import (
-	"github.com/queengate/queengate/internal/databaseid"
+	"github.com/queengate/queengate/internal/protocol/databaseid"
 	"github.com/queengate/queengate/wire"
 )
 

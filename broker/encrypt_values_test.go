@@ -8,7 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )

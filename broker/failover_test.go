@@ -11,11 +11,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/mesh"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/mesh"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

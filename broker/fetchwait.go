@@ -6,7 +6,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/park"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 

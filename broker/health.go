@@ -12,10 +12,10 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/databaseid"
-	"github.com/queengate/queengate/internal/dbfault"
-	"github.com/queengate/queengate/internal/lineage"
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/protocol/databaseid"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
+	"github.com/queengate/queengate/internal/protocol/lineage"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 	"github.com/queengate/queengate/wire"
 )
 

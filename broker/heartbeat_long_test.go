@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/wait"
 )

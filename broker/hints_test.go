@@ -6,10 +6,10 @@ import (
 	"net"
 	"testing"
 
+	"github.com/queengate/queengate/broker/mesh"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/mesh"
 )
 
 // pair returns two brokers on one database that notify each other only through the mesh.

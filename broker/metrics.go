@@ -13,8 +13,8 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/credentials/bearer"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/wire"
 )
 

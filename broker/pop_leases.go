@@ -41,7 +41,7 @@ type leaseSet struct {
 }
 
 func (p *popCall) newLeaseSet(queue *store.Queue) leaseSet {
-	s := leaseSet{pop: p, queue: queue, batch: p.req.maxMessages, memory: max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes), began: time.Now()}
+	s := leaseSet{pop: p, queue: queue, batch: p.req.maxMessages, memory: p.expectedMemory(), began: time.Now()}
 	if queue != nil && queue.Options.Unordered {
 		s.batch = min(s.batch, max(queue.Options.MaxBatch, 1))
 	}

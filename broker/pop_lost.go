@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 

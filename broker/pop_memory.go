@@ -11,7 +11,7 @@ import (
 // claimWithinBudget reserves the response memory that the group's recent pops needed, and claims. If that is too little,
 // the database leases nothing and reports the size, so a pop never waits for memory while it holds a lease.
 func (p *popCall) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
-	c.Memory = max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes)
+	c.Memory = p.expectedMemory()
 	for {
 		if !p.reserveMemory(c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes) {
 			return nil, httpapi.ErrResponseBudget
@@ -25,6 +25,10 @@ func (p *popCall) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
 		p.x.ReleaseResponse()
 		c.Memory = withHeadroom(call.Out[i].Memory)
 	}
+}
+
+func (p *popCall) expectedMemory() int64 {
+	return max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes)
 }
 
 // withHeadroom adds room for the messages that arrive before a claim that was too large is repeated.
@@ -53,7 +57,7 @@ func (p *popCall) reserveMemory(size int64) bool {
 
 // tryReserveMemory sets and reserves the response memory of a claim, if it can do so without waiting.
 func (p *popCall) tryReserveMemory(c *store.Claim) bool {
-	c.Memory = max(p.waiter.ReadySet().ExpectedBytes(), minClaimBytes)
+	c.Memory = p.expectedMemory()
 	size := c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes
 	if !p.b.resources.Responses.TryAcquire(p.req.key.Tenant, size) {
 		return false

@@ -3,7 +3,7 @@ package broker
 import (
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 

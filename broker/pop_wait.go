@@ -9,7 +9,7 @@ import (
 
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/internal/wait"
 )
 

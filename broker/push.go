@@ -9,7 +9,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/internal/spooling"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -7,10 +7,10 @@ import (
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/kafkawire"
-	"github.com/queengate/queengate/internal/netconn"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/network/netconn"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -124,7 +124,10 @@ func (p *pushBatch) add(item wire.PushItem) {
 		g.until[len(g.frames)] = item.DedupUntil
 	}
 	p.items = append(p.items, itemIndex{g, len(g.frames), false})
-	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Content(), ProducerSub: p.caller.Subject, NewID: len(item.TransactionID) == 0})
+	g.frames = append(g.frames, segment.Frame{
+		TransactionID: txn, Payload: item.Content(), ProducerSub: p.caller.Subject,
+		NewID: len(item.TransactionID) == 0,
+	})
 }
 
 // group returns the group of a partition. Most requests name one, or the same one many times in a row.

@@ -10,10 +10,10 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/multiplex"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/credentials/bearer"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/network/multiplex"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/internal/wait"
 )
 

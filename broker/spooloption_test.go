@@ -8,8 +8,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"

@@ -5,7 +5,7 @@ package broker
 import (
 	"testing"
 
-	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/internal/testkit/volume"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"

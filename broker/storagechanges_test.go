@@ -8,9 +8,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/protocol/usagewire"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/internal/usagewire"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

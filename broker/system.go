@@ -7,8 +7,8 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/dbfault"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/wire"
 )
 

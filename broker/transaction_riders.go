@@ -5,7 +5,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/jobid"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 

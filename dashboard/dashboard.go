@@ -12,7 +12,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/queengate/queengate/internal/webfiles"
+	"github.com/queengate/queengate/dashboard/webfiles"
 )
 
 // Prefix is the path under which the handlers expect to be mounted. They take the full request path.

@@ -23,8 +23,8 @@ import (
 	"github.com/valyala/fasthttp/fasthttputil"
 
 	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/pg"
 )
 

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/engine"
-	"github.com/queengate/queengate/internal/embedpg"
-	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/internal/pg/embedpg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 )
 
 var (

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/controlplane/audit"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/audit"
 )
 
 func TestAuditNamesTokensAndUnknownOutcomes(t *testing.T) {

@@ -25,6 +25,6 @@
 //
 // Under proxy/internal, edge accepts connections and parses headers, capacity shares memory and slots among clusters,
 // longpoll keeps parked requests, upstream holds the broker pools, and usage measures and bills storage in the background.
-// Package cells makes the gateway's own calls to brokers. Package quota counts usage against plans, and packages plans and
-// auth read the control database.
+// Package cells makes the gateway's own calls to brokers, and schedule pushes the ticks of schedules. Packages audit, demand and
+// refusals save what the gateway has seen. Package quota counts usage against plans, and plans and auth read the control database.
 package proxy

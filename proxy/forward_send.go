@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/poison"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )

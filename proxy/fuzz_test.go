@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/hangups"
 	"github.com/queengate/queengate/wire"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/network/multiplex"
 	"github.com/queengate/queengate/internal/testkit"
 )
 

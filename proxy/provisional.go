@@ -1,7 +1,7 @@
 package proxy
 
 import (
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )

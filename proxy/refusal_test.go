@@ -17,7 +17,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/edge"

@@ -12,12 +12,12 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/controlplane/schedule"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
+	"github.com/queengate/queengate/proxy/schedule"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )

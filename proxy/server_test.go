@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		// One goroutine serves all socket watchers, for the life of the process.
-		goleak.IgnoreAnyFunction("github.com/queengate/queengate/internal/netconn.(*poller).run"),
+		goleak.IgnoreAnyFunction("github.com/queengate/queengate/internal/network/netconn.(*poller).run"),
 	)
 }
 

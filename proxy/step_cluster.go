@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"

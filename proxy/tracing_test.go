@@ -11,7 +11,7 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 // traced starts a tracer; collect ends it and returns all spans, in the order in which they ended.

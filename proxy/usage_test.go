@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/usagewire"
+	"github.com/queengate/queengate/internal/protocol/usagewire"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/usage"
 	"github.com/queengate/queengate/quota/meter"

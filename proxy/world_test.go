@@ -28,10 +28,10 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/controlplane/audit"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/audit"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 )
 
 // fleetStats holds the metrics of the Redis backend.

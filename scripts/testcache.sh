@@ -6,7 +6,7 @@
 uncached='^(deploy|test/arch|test/reliability/(mutant|internal/recovery))$'
 
 # machine_key prints a hash of the inputs that Go does not record: installed programs, and the variables that only an init
-# function or a subprocess reads. The folders are those of internal/embedpg.
+# function or a subprocess reads. The folders are those of internal/pg/embedpg.
 machine_key() {
 	local program
 	{

@@ -120,7 +120,7 @@ test/race: ## the default group with the race detector
 
 # The packages in which requests share most memory, and cmd/queengate, whose test of tenant isolation runs a gateway and a broker.
 RACE_PACKAGES := ./cmd/queengate ./proxy ./proxy/internal/... ./quota ./quota/internal/redispipe ./client
-RACE_PACKAGES += ./broker/groupcommit ./broker/park ./broker/internal/batch ./internal/fair ./internal/multiplex ./internal/netconn
+RACE_PACKAGES += ./broker/groupcommit ./broker/park ./broker/internal/batch ./internal/fair ./internal/network/multiplex ./internal/network/netconn
 test/race-quick: ## the same for the most concurrent packages, without their slow tests
 	@scripts/need.sh postgres redis cc
 	PACKAGES="$(RACE_PACKAGES)" $(GOTEST) default -short -race -p 3 -parallel 4 $(ARGS)

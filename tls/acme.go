@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/wait"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 // Subject is a name that needs a certificate.

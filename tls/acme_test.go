@@ -14,10 +14,10 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 // openIdle manages known.example but is not run. Orders are tested in test/e2e.

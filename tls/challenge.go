@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 // ChallengePath is the path prefix under which ACME.ServeHTTP must be reachable over plain HTTP.

@@ -21,8 +21,8 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
-	"github.com/queengate/queengate/internal/dns01"
+	"github.com/queengate/queengate/tls/certstore"
+	"github.com/queengate/queengate/tls/dns01"
 )
 
 const (

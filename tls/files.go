@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/textfile"
 )
 
 // Files is a certificate chain and its key in two PEM files. When either changes, the pair is read again; a pair that

@@ -14,8 +14,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/wait"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 const (

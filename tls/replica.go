@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 // replica is a gateway's copy of the stored certificates, in memory and in a file. The file is the entries as JSON,

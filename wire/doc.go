@@ -6,7 +6,7 @@
 // server.
 //
 // Gateway and broker both import it, so they cannot disagree on what a body, a path or a query means. Their internal calls
-// have formats of their own, such as those of internal/kafkawire, movewire and usagewire. Nothing here does I/O, keeps
+// have formats of their own, such as those of internal/protocol/kafkawire, movewire and usagewire. Nothing here does I/O, keeps
 // state or starts a goroutine; every function is safe for concurrent use.
 //
 // Vocabulary: a body is scanned, never decoded into a document; scanned payloads alias the body and are valid only as

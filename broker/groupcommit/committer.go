@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 

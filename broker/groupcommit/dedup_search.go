@@ -235,7 +235,8 @@ func (c *Committer) noteOverflowLocked(s *search, now time.Time) {
 		}
 		log.Warn("the dedup cache is too small, so pushes search the database; raise broker.dedup_cache_mb, "+
 			"shorten the queue's dedupWindowSeconds, or use generated or UUIDv7 transaction ids",
-			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(), "ids_read", s.hashes, "cache_bytes", max(0, c.cache.limit))
+			"tenant", s.part.Tenant, "queue", s.part.Queue, "window_seconds", s.part.DedupWindow.Seconds(),
+			"ids_read", s.hashes, "cache_bytes", max(0, c.cache.limit))
 	}
 }
 

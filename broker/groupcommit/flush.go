@@ -13,9 +13,9 @@ import (
 	"github.com/queengate/queengate/broker/internal/dedup"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/poison"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/broker/groupcommit"
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/migrations"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/internal/small"
+	"github.com/queengate/queengate/broker/internal/small"
 )
 
 type state uint8

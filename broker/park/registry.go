@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/small"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/small"
 )
 
 // Key identifies a ready set: one consumer group of one queue.

@@ -3,7 +3,7 @@ package store
 import (
 	"fmt"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 

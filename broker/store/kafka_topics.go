@@ -8,8 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
-	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 

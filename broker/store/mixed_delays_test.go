@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/joblist"
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -35,13 +35,17 @@ func (s *Store) EachPartitionActivity(ctx context.Context, q *Queue, each func(*
 
 // EachLaggingPartition calls each for a page of the partitions where a group has had something pending for at least that long, the oldest
 // first. A limit of 0 means all.
-func (s *Store) EachLaggingPartition(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page, each func(*GroupPartition)) error {
+func (s *Store) EachLaggingPartition(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page,
+	each func(*GroupPartition),
+) error {
 	return s.eachLane(ctx, "list lagging groups", laggingLanes, each, tenant, nil, int64(least/time.Second), limitOf(page), page.Offset)
 }
 
 // EachGroupPartition calls each for a page of a group's partitions by queue and partition, on one queue or, with "", on all. A limit of 0
 // means all. An unknown group has none.
-func (s *Store) EachGroupPartition(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page, each func(*GroupPartition)) error {
+func (s *Store) EachGroupPartition(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page,
+	each func(*GroupPartition),
+) error {
 	return s.eachLane(ctx, "read group", groupLanes, each, tenant, group, orNull(queue), limitOf(page), page.Offset)
 }
 

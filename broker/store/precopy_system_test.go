@@ -5,7 +5,7 @@ package store
 import (
 	"testing"
 
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/wire"
 )
 

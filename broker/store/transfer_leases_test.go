@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/migrations"
 )

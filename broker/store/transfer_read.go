@@ -11,8 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/internal/poison"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 

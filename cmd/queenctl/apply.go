@@ -18,7 +18,7 @@ import (
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/cmd/queenctl/internal/manifest"
 	"github.com/queengate/queengate/cmd/queenctl/internal/yamlfile"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

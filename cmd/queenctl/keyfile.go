@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/textfile"
 )
 
 const (

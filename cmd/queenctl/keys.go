@@ -12,7 +12,7 @@ import (
 
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/cmd/queenctl/internal/limittext"
-	"github.com/queengate/queengate/internal/keyrules"
+	"github.com/queengate/queengate/internal/credentials/keyrules"
 	"github.com/queengate/queengate/wire"
 )
 

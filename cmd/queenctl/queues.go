@@ -15,7 +15,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/cmd/queenctl/internal/manifest"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/client/control"
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/textfile"
 	"github.com/queengate/queengate/internal/version"
 )
 

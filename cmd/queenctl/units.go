@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

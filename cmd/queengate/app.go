@@ -8,10 +8,10 @@ import (
 	"io"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/dashboard/sdkfiles"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/sdkfiles"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 )
 
 // command is one subcommand. It parses its own arguments, so that each has its own flags and help.

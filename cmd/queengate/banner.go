@@ -12,9 +12,9 @@ import (
 	"golang.org/x/term"
 
 	"github.com/queengate/queengate/dashboard"
+	"github.com/queengate/queengate/dashboard/manual"
+	"github.com/queengate/queengate/dashboard/sdkfiles"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/manual"
-	"github.com/queengate/queengate/internal/sdkfiles"
 )
 
 // printBanner prints the addresses and an example. Output that is not a terminal may be a service's log, so it gets the

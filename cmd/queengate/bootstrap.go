@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/queengate/queengate/internal/controlplane/bootstrap"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/controlplane/bootstrap"
+	"github.com/queengate/queengate/controlplane/login"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/proxy/login"
 )
 
 // parseKey reads what a key is to be called, and what it may do.

@@ -10,12 +10,12 @@ import (
 	"os"
 
 	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/broker/cell"
+	"github.com/queengate/queengate/broker/mesh"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
+	"github.com/queengate/queengate/cmd/queengate/internal/memory"
 	"github.com/queengate/queengate/dashboard"
-	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/memory"
-	"github.com/queengate/queengate/mesh"
 )
 
 // runBroker runs a broker until ctx ends. It needs no database to start, only to become ready.

@@ -10,12 +10,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/pg/embedpg"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // This file opens a cell's data for the commands that rewrite what is encrypted.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/tls"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 // addACME adds automatic certificates to the gateway's sources. plain is nil when HTTP is off.

@@ -9,9 +9,9 @@ import (
 	"os"
 	"slices"
 
+	"github.com/queengate/queengate/broker/mesh"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/mesh"
 	"github.com/queengate/queengate/proxy/auth"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/controlplane/bootstrap"
+	"github.com/queengate/queengate/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/datadir"
 )
 

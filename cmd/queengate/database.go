@@ -12,9 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/migrations"
 )

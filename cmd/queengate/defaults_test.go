@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/dashboard/sdkfiles"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/sdkfiles"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )

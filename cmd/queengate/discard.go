@@ -11,9 +11,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/controlplane/secrets"
+	"github.com/queengate/queengate/controlplane/secrets"
 	"github.com/queengate/queengate/internal/datadir"
 )
 

@@ -6,9 +6,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/cmd/queengate/internal/run"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/internal/wait"
 )
 

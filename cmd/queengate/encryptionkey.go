@@ -11,12 +11,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/textfile"
 )
 
 const encryptionKeyFile = "keys/encryption.key"

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )

@@ -6,7 +6,7 @@ import (
 	"flag"
 	"fmt"
 
-	"github.com/queengate/queengate/internal/cell"
+	"github.com/queengate/queengate/broker/cell"
 )
 
 // runEncryptValues brings the stored KV values, error texts and trace data of encrypting clusters under the active key.

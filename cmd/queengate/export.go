@@ -16,10 +16,10 @@ import (
 	"golang.org/x/term"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/controlplane/move"
-	"github.com/queengate/queengate/internal/obs"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/controlplane/move"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/parse"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 )
 
 // standardStream as --file means standard output for an export, and standard input for an import.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 	"github.com/queengate/queengate/quota"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/controlplane/clone"
-	"github.com/queengate/queengate/internal/controlplane/exportcheck"
-	"github.com/queengate/queengate/internal/controlplane/move"
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/controlplane/move"
+	"github.com/queengate/queengate/controlplane/move/clone"
+	"github.com/queengate/queengate/controlplane/move/exportcheck"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 )
 
 // runImport creates a cluster from an export file. It reads the file twice, so that a damaged one changes nothing.

@@ -10,13 +10,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/controlplane/secrets"
+	"github.com/queengate/queengate/cmd/queengate/internal/run"
+	"github.com/queengate/queengate/controlplane/secrets"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/run"
 	"github.com/queengate/queengate/internal/wait"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/dnscache"
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/network/dnscache"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 )
 
 // stderrLogger returns the buffered log of `gateway` and `broker`. Call flush before exiting.

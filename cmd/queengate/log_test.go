@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 )
 
 func TestOnlyTheFileHasTheLinesOfRequests(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/broker/cell"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/migrations"
 )

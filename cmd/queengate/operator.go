@@ -13,9 +13,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/textfile"
 	"github.com/queengate/queengate/wire"
 )
 

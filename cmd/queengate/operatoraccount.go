@@ -14,12 +14,12 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/guessable"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/controlplane/api"
+	"github.com/queengate/queengate/controlplane/guessable"
+	"github.com/queengate/queengate/controlplane/login"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/textfile"
-	"github.com/queengate/queengate/proxy/control"
-	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/internal/settings/parse"
+	"github.com/queengate/queengate/internal/settings/textfile"
 )
 
 // demoOperator is the login that `up` creates.

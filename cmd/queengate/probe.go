@@ -12,7 +12,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/internal/wait"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 )
 
 func TestProbeReportsReadiness(t *testing.T) {

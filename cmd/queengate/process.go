@@ -11,11 +11,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/controlplane/presence"
-	"github.com/queengate/queengate/internal/memory"
-	"github.com/queengate/queengate/internal/obs"
-	"github.com/queengate/queengate/internal/run"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/cmd/queengate/internal/memory"
+	"github.com/queengate/queengate/cmd/queengate/internal/run"
+	"github.com/queengate/queengate/controlplane/restore/presence"
+	"github.com/queengate/queengate/internal/telemetry/obs"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 // process holds what the components of `up`, `gateway` and `broker` share. A command creates one, calls addBroker,

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/broker/spool"
 )
 
 const quarantineUsage = `usage: queengate quarantine list [--json] [--spool-dir DIR]

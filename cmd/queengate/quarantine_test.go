@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/broker/spool"
 )
 
 // testdata/spool has two messages that the first release quarantined because its database was read-only.

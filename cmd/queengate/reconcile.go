@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/controlplane/reconcile"
+	"github.com/queengate/queengate/controlplane/restore/reconcile"
 )
 
 // differencesRemain is the exit status when the databases still disagree.

@@ -12,10 +12,10 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/controlplane/rehearsal"
+	"github.com/queengate/queengate/controlplane/restore/rehearsal"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/textfile"
 	"github.com/queengate/queengate/migrations"
 )
 

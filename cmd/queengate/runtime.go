@@ -6,7 +6,7 @@ import (
 	"runtime"
 	"runtime/debug"
 
-	"github.com/queengate/queengate/internal/memory"
+	"github.com/queengate/queengate/cmd/queengate/internal/memory"
 )
 
 func growHeap() {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"

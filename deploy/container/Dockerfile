@@ -12,7 +12,7 @@ RUN --mount=type=cache,target=/go/pkg/mod sdk/packaging/list-go-sources.sh
 
 FROM source AS openapi
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
-    CGO_ENABLED=0 go run -trimpath ./proxy/control/internal/printopenapi > /openapi.json
+    CGO_ENABLED=0 go run -trimpath ./controlplane/api/internal/printopenapi > /openapi.json
 
 FROM node:22-bookworm-slim AS dashboard
 WORKDIR /src/dashboard/web
@@ -34,8 +34,8 @@ RUN node sdk/packaging/compile.mjs && node sdk/packaging/pack.mjs
 FROM source AS build
 ARG QUEENCTL_PLATFORMS
 COPY --from=dashboard /src/dashboard/static/dist dashboard/static/dist
-COPY --from=dashboard /src/internal/manual/static/dist internal/manual/static/dist
-COPY --from=sdk /src/internal/sdkfiles/static/dist internal/sdkfiles/static/dist
+COPY --from=dashboard /src/dashboard/manual/static/dist dashboard/manual/static/dist
+COPY --from=sdk /src/dashboard/sdkfiles/static/dist dashboard/sdkfiles/static/dist
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     git config --global --add safe.directory /src && \
     CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/bin/ ./cmd/... && \

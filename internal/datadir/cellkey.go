@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/textfile"
 )
 
 // cellKeyFile holds the key with which the gateway of the folder states tenants to its broker.

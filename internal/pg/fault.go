@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 )
 
 const (

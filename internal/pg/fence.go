@@ -15,7 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 )
 
 // fence validates the sessions of one pool. It accepts only primaries, and never one that a later primary has replaced, so a

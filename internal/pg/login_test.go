@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"

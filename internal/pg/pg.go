@@ -26,7 +26,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/dnscache"
+	"github.com/queengate/queengate/internal/network/dnscache"
 	"github.com/queengate/queengate/wire"
 )
 

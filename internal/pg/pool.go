@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/internal/wait"
 )
 

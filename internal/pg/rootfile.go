@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/textfile"
 )
 
 // rootFile is a file of CA certificates. A CA can be rotated while a process runs, so each new connection reads the file

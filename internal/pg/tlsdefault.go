@@ -20,7 +20,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 )
 
 // libpq's default, sslmode=prefer, gives the password to any server that answers. Ours is verify-full for every host except

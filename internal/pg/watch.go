@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/queengate/queengate/internal/netconn/rawio"
+	"github.com/queengate/queengate/internal/network/netconn/rawio"
 )
 
 // Watch monitors the database of the pool that it is configured with (Config.Watch). It pings on its own session, so a busy

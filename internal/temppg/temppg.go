@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/embedpg"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/pg/embedpg"
 	"github.com/queengate/queengate/migrations"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/credentials/bearer"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/restrict"
 	"github.com/queengate/queengate/wire"

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/credentials/bearer"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )

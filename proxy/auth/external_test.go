@@ -27,7 +27,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/credentials/bearer"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )

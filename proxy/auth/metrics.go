@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/credentials/bearer"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 )
 
 // registerMetrics registers the metrics of tenants' issuers. No label names an issuer, because tenants create them.

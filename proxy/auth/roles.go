@@ -13,7 +13,7 @@ import (
 
 // grants says who may use each class of data route: an API key with one of the scopes, or a user with one of the roles. A JWT from
 // a tenant's own identity provider gets either from that tenant's rules. Every route has one class, in the route table of package
-// wire. Nobody may use a class that is missing here. The console API has its own table, in proxy/control/access.go.
+// wire. Nobody may use a class that is missing here. The console API has its own table, in controlplane/api/access.go.
 //
 // Roles are not ranked: a producer may not consume, and a consumer may not push. The admin role may do everything, but the
 // admin scope allows neither producing nor consuming.

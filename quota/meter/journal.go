@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/internal/wait"
 )
 

@@ -21,7 +21,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/engine/enginetest"
-	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/pg/embedpg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"

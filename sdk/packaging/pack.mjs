@@ -6,7 +6,7 @@ import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node
 import { goArchive } from './gosdk.mjs';
 import { pythonVersion, wheel } from './wheel.mjs';
 
-const target = 'internal/sdkfiles/static/dist';
+const target = 'dashboard/sdkfiles/static/dist';
 const hash = (bytes) => createHash('sha256').update(bytes).digest('hex').slice(0, 10);
 
 rmSync(target, { recursive: true, force: true });

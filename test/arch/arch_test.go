@@ -60,286 +60,323 @@ var listPackages = sync.OnceValues(func() (pkgs []pkg, _ error) {
 // mayImport lists what a package may import of this module; a trailing /... means a tree. Whoever adds an arrow adds
 // it here and says why in the commit.
 var mayImport = map[string][]string{
-	"wire":                     {},
-	"client":                   {"wire"},
-	"plans":                    {"wire", "internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
-	"quota":                    {"quota/...", "plans", "wire", "internal/fair"},
-	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
-	"quota/internal/monthly":   {"quota/internal/limit", "quota/meter"},
-	"quota/internal/redispipe": {"quota/internal/decide"},
-	"quota/internal/decide":    {"quota/internal/limit"},
-	"quota/internal/waitlist":  {"quota/internal/limit"},
-	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool", "internal/version"}, // unsaved usage is in a file
-	"proxy/internal/capacity":  {"plans", "wire", "internal/controlplane/demand", "internal/fair"},
-	"proxy/internal/edge":      {"wire", "internal/fair", "internal/netconn"},
-	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
-	"proxy/internal/restrict":  {"wire"},
-	"proxy/internal/upstream":  {"plans", "wire", "internal/netconn", "internal/httpkit", "internal/multiplex", "internal/tracing", "internal/fair"},
-	"proxy/login":              {"internal/bearer", "internal/fair", "internal/guessable", "proxy/auth", "wire", "internal/controlplane/eventtext", "internal/controlplane/mail", "internal/keyring", "internal/mailer", "internal/parse", "internal/pg"},
-	"proxy/auth":               {"proxy/internal/restrict", "plans", "wire", "internal/bearer", "internal/fair", "internal/pg"},
-	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/netconn", "internal/fair", "internal/findings", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing", "internal/kafkawire"},
-	"broker/store": {
-		"internal/parse", "broker/internal/idlepoll", "broker/internal/dbwork", "broker/internal/dedup", "broker/internal/jobid",
-		"broker/internal/joblist", "broker/internal/lease", "broker/seal", "broker/segment", "wire", "internal/movewire", "internal/pg",
-		"broker/internal/kafka/coordinator", "internal/kafkawire", "internal/fair",
+	"broker": {
+		"broker/...", "broker/internal/small", "broker/spool", "internal/credentials/bearer", "internal/fair", "internal/findings",
+		"internal/network/httpkit", "internal/network/multiplex", "internal/network/netconn", "internal/protocol/kafkawire",
+		"internal/telemetry/obs", "internal/telemetry/tracing", "wire",
 	},
-	"broker/groupcommit": {
-		"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/lanes", "broker/store", "broker/segment",
-		"wire", "internal/fair", "internal/kafkawire", "internal/pg", "internal/tracing",
-	},
-	"broker/segment": {},
-	"broker/seal":    {},
-	"broker/park":    {"internal/small", "internal/fair"},
-	"broker/janitor": {"broker/store", "internal/pg"},
-
-	"proxy": {
-		"proxy/...", "plans", "quota/...", "wire", "internal/controlplane/audit", "internal/controlplane/schedule",
-		"internal/netconn", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/fair", "internal/httpkit",
-		"internal/findings", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire", "internal/usagewire",
-	},
-	"proxy/cells": {
-		"proxy/internal/upstream", "plans", "quota", "wire", "internal/httpkit", "internal/kafkawire", "internal/usagewire", "internal/movewire",
-	},
-	"proxy/internal/usage": {
-		"proxy/cells", "proxy/internal/capacity", "plans", "quota", "quota/meter", "wire", "internal/controlplane/audit",
-		"internal/epoch", "internal/kafkawire", "internal/usagewire",
-	},
-	"proxy/control": {
-		"internal/bearer", "internal/guessable", "proxy", "proxy/auth", "proxy/cells", "proxy/login", "plans", "quota", "quota/meter", "wire",
-		"internal/controlplane/audit", "internal/controlplane/billing/...", "internal/controlplane/demand", "internal/movewire",
-		"internal/controlplane/payment", "internal/controlplane/refusals", "internal/controlplane/eventtext",
-		"internal/controlplane/monitor", "internal/controlplane/webhook", "internal/dnsname", "internal/findings",
-		"internal/keyrules", "internal/controlplane/move", "internal/parse", "internal/pg", "internal/fair",
-	},
-
-	"broker/internal/ephemeral": {"broker/internal/httpapi", "broker/store", "internal/httpkit", "internal/netconn", "wire", "internal/fair"},
-
-	"broker/internal/authn":     {"broker/store", "internal/bearer", "internal/fair", "wire"},
-	"broker/internal/statcache": {"broker/internal/httpapi", "internal/fair", "internal/httpkit", "wire"},
-	"broker/internal/dbwork":    {"internal/fair", "internal/pg"},
-	"broker/internal/httpapi": {
-		"broker/internal/dbwork", "broker/internal/authn", "internal/fair", "internal/httpkit", "internal/netconn", "internal/tracing", "wire",
-		"broker/seal",
-	},
-	"broker/internal/cache": {"broker/park", "broker/segment", "broker/store", "internal/small", "internal/fair"},
-	"broker/internal/batch": {
-		"broker/internal/dbwork", "broker/internal/lanes", "broker/store", "internal/fair", "internal/netconn", "internal/pg",
-		"internal/tracing", "wire",
-	},
-	"broker/internal/lease":    {"internal/fair"},
-	"broker/internal/idlepoll": {},
-	"broker/internal/dedup":    {"broker/segment"},
-
-	"broker/internal/dedupindex": {
-		"broker/groupcommit", "broker/internal/dbwork", "broker/internal/dedup", "broker/store",
-		"internal/fair", "internal/wait",
-	},
-
-	"broker/internal/jobid":   {"broker/segment", "wire"},
-	"broker/internal/joblist": {"wire"},
-	"broker/internal/extend": {
-		"broker/internal/batch", "broker/internal/dbwork", "broker/internal/lease", "internal/fair", "internal/tracing", "wire",
-	},
-	"broker/internal/payload": {"broker/seal", "broker/segment", "broker/store", "wire"},
-	"broker/internal/kv": {
-		"broker/internal/dbwork", "broker/internal/httpapi", "broker/store", "internal/fair", "internal/netconn", "internal/pg", "wire",
-	},
-	"broker/internal/lanes":    {},
-	"broker/internal/hint":     {"broker/groupcommit", "broker/store", "mesh"},
-	"broker/internal/activity": {"broker/internal/idlepoll", "broker/store"},
-	"broker/internal/history":  {"broker/internal/dbwork", "broker/park", "broker/store", "internal/httpkit", "wire", "internal/fair"},
-	"broker/internal/streams":  {"broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
-	"broker/internal/timers": {
-		"broker/internal/jobid", "broker/groupcommit", "broker/internal/authn", "broker/internal/batch",
-		"broker/internal/dbwork", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store",
-		"internal/fair", "internal/httpkit", "internal/pg", "wire",
-	},
-	"broker/internal/stats": {
-		"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/seal", "broker/segment",
-		"broker/store", "internal/httpkit", "wire",
-	},
-	"broker/internal/dlq": {
-		"broker/internal/dbwork", "broker/internal/dedup", "broker/groupcommit", "broker/internal/authn",
-		"broker/internal/batch", "broker/internal/cache", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload",
-		"broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire",
-	},
-	"broker/internal/browse": {
-		"broker/seal", "broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi",
-		"broker/internal/joblist", "broker/internal/payload", "broker/segment", "broker/store", "wire",
-	},
-	"broker/internal/manage": {
-		"internal/parse", "broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire",
-		"broker/internal/kafka/coordinator", "internal/kafkawire", "internal/pg", "internal/usagewire",
-	},
-
-	"broker/internal/jobactions": {"broker/internal/dlq", "broker/internal/httpapi", "broker/internal/jobid", "broker/segment", "broker/store", "wire"},
-
-	"internal/epoch":     {},
-	"internal/kafkawire": {"wire", "internal/epoch"},
-	"proxy/internal/kafka": {
-		"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "plans", "quota", "wire",
-		"internal/kafkawire", "internal/netconn", "internal/fair",
-	},
-	"broker/internal/kafka": {
-		"broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork",
-		"broker/internal/httpapi", "broker/internal/kafka/coordinator", "broker/segment", "broker/store", "internal/fair", "internal/httpkit",
-		"internal/kafkawire", "internal/netconn", "wire",
-	},
-	"broker/internal/kafka/coordinator": {"internal/kafkawire"},
-
-	"broker/internal/changefeed": {"broker/internal/httpapi", "broker/store"},
-	"broker/internal/transfer": {
-		"broker/internal/httpapi", "broker/internal/spooling", "broker/seal", "broker/store", "internal/movewire",
-		"wire", "internal/kafkawire",
-	},
-	"broker/internal/copyguard": {"internal/pg", "wire"},
-	"broker/internal/dbhealth":  {"wire"},
-	"broker/internal/spooling": {
-		"broker/groupcommit", "broker/internal/authn", "broker/internal/dbwork", "broker/internal/hint",
-		"broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/spool", "wire",
-	},
-	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
-
-	"mesh":          {"internal/textfile"},
-	"tls":           {"internal/controlplane/certstore", "internal/datadir", "internal/dns01", "internal/textfile"},
-	"dashboard":     {"internal/webfiles"},
-	"migrations":    {},
-	"cmd/queengate": {"..."},
-	"engine":        {"broker", "client", "internal/cell", "internal/pg"},
-	"internal/cell": {
-		"broker", "broker/seal", "broker/segment", "broker/store", "internal/datadir", "internal/epoch", "internal/pg", "internal/spool",
+	"broker/cell": {
+		"broker", "broker/seal", "broker/segment", "broker/spool", "broker/store", "internal/datadir", "internal/pg", "internal/protocol/epoch",
 		"migrations",
 	},
-	"cmd/queenctl":   {"cmd/queenctl/...", "client/...", "wire", "internal/controlplane/billing/money", "internal/datadir", "internal/keyrules", "internal/parse", "internal/textfile", "internal/version"},
-	"client/control": {"wire"},
+	"broker/groupcommit": {
+		"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/lanes", "broker/segment", "broker/store", "internal/fair",
+		"internal/pg", "internal/protocol/kafkawire", "internal/telemetry/tracing", "wire",
+	},
+	"broker/internal/activity": {"broker/internal/idlepoll", "broker/store"},
+	"broker/internal/authn":    {"broker/store", "internal/credentials/bearer", "internal/fair", "wire"},
+	"broker/internal/batch": {
+		"broker/internal/dbwork", "broker/internal/lanes", "broker/store", "internal/fair", "internal/network/netconn", "internal/pg",
+		"internal/telemetry/tracing", "wire",
+	},
+	"broker/internal/browse": {
+		"broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi", "broker/internal/joblist", "broker/internal/payload",
+		"broker/seal", "broker/segment", "broker/store", "wire",
+	},
+	"broker/internal/cache":      {"broker/internal/small", "broker/park", "broker/segment", "broker/store", "internal/fair"},
+	"broker/internal/changefeed": {"broker/internal/httpapi", "broker/store"},
+	"broker/internal/copyguard":  {"internal/pg", "wire"},
+	"broker/internal/dbhealth":   {"wire"},
+	"broker/internal/dbwork":     {"internal/fair", "internal/pg"},
+	"broker/internal/dedup":      {"broker/segment"},
+	"broker/internal/dedupindex": {
+		"broker/groupcommit", "broker/internal/dbwork", "broker/internal/dedup", "broker/store", "internal/fair", "internal/wait",
+	},
+	"broker/internal/dlq": {
+		"broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/cache", "broker/internal/dbwork",
+		"broker/internal/dedup", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment",
+		"broker/store", "internal/network/httpkit", "wire",
+	},
+	"broker/internal/ephemeral": {
+		"broker/internal/httpapi", "broker/store", "internal/fair", "internal/network/httpkit", "internal/network/netconn", "wire",
+	},
+	"broker/internal/extend": {
+		"broker/internal/batch", "broker/internal/dbwork", "broker/internal/lease", "internal/fair", "internal/telemetry/tracing", "wire",
+	},
+	"broker/internal/hint": {"broker/groupcommit", "broker/mesh", "broker/store"},
+	"broker/internal/history": {
+		"broker/internal/dbwork", "broker/park", "broker/store", "internal/fair", "internal/network/httpkit", "wire",
+	},
+	"broker/internal/httpapi": {
+		"broker/internal/authn", "broker/internal/dbwork", "broker/seal", "internal/fair", "internal/network/httpkit",
+		"internal/network/netconn", "internal/telemetry/tracing", "wire",
+	},
+	"broker/internal/idlepoll": {},
+	"broker/internal/jobactions": {
+		"broker/internal/dlq", "broker/internal/httpapi", "broker/internal/jobid", "broker/segment", "broker/store", "wire",
+	},
+	"broker/internal/jobid":   {"broker/segment", "wire"},
+	"broker/internal/joblist": {"wire"},
+	"broker/internal/kafka": {
+		"broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork", "broker/internal/httpapi",
+		"broker/internal/kafka/coordinator", "broker/segment", "broker/store", "internal/fair", "internal/network/httpkit",
+		"internal/network/netconn", "internal/protocol/kafkawire", "wire",
+	},
+	"broker/internal/kafka/coordinator": {"internal/protocol/kafkawire"},
+	"broker/internal/kv": {
+		"broker/internal/dbwork", "broker/internal/httpapi", "broker/store", "internal/fair", "internal/network/netconn", "internal/pg", "wire",
+	},
+	"broker/internal/lanes":       {},
+	"broker/internal/lease":       {"internal/fair"},
+	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
+	"broker/internal/manage": {
+		"broker/internal/activity", "broker/internal/httpapi", "broker/internal/kafka/coordinator", "broker/seal", "broker/store",
+		"internal/pg", "internal/protocol/kafkawire", "internal/protocol/usagewire", "internal/settings/parse", "wire",
+	},
+	"broker/internal/payload": {"broker/seal", "broker/segment", "broker/store", "wire"},
+	"broker/internal/small":   {},
+	"broker/internal/spooling": {
+		"broker/groupcommit", "broker/internal/authn", "broker/internal/dbwork", "broker/internal/hint", "broker/internal/payload",
+		"broker/seal", "broker/segment", "broker/spool", "broker/store", "internal/fair", "wire",
+	},
+	"broker/internal/statcache": {"broker/internal/httpapi", "internal/fair", "internal/network/httpkit", "wire"},
+	"broker/internal/stats": {
+		"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/seal", "broker/segment", "broker/store",
+		"internal/network/httpkit", "wire",
+	},
+	"broker/internal/streams": {
+		"broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/network/httpkit",
+		"wire",
+	},
+	"broker/internal/timers": {
+		"broker/groupcommit", "broker/internal/authn", "broker/internal/batch", "broker/internal/dbwork", "broker/internal/httpapi",
+		"broker/internal/jobid", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair",
+		"internal/network/httpkit", "internal/pg", "wire",
+	},
+	"broker/internal/transfer": {
+		"broker/internal/httpapi", "broker/internal/spooling", "broker/seal", "broker/store", "internal/protocol/kafkawire",
+		"internal/protocol/movewire", "wire",
+	},
+	"broker/janitor": {"broker/store", "internal/pg"},
+	"broker/mesh":    {"internal/settings/textfile"},
+	"broker/park":    {"broker/internal/small", "internal/fair"},
+	"broker/seal":    {},
+	"broker/segment": {},
+	"broker/spool":   {"internal/datadir"},
+	"broker/store": {
+		"broker/internal/dbwork", "broker/internal/dedup", "broker/internal/idlepoll", "broker/internal/jobid", "broker/internal/joblist",
+		"broker/internal/kafka/coordinator", "broker/internal/lease", "broker/seal", "broker/segment", "internal/fair", "internal/pg",
+		"internal/protocol/kafkawire", "internal/protocol/movewire", "internal/settings/parse", "wire",
+	},
+
+	"client": {"wire"},
+	// Helpers for the tests of applications.
+	"client/clienttest": {"client", "wire"},
+	"client/control":    {"wire"},
+
+	"cmd/queenctl": {
+		"client/...", "cmd/queenctl/...", "controlplane/billing/money", "internal/credentials/keyrules", "internal/datadir",
+		"internal/settings/parse", "internal/settings/textfile", "internal/version", "wire",
+	},
+	"cmd/queenctl/internal/limittext": {"internal/settings/parse", "wire"},
+	"cmd/queenctl/internal/manifest": {
+		"client/...", "cmd/queenctl/internal/...", "controlplane/billing/money", "internal/credentials/bearer", "internal/credentials/keyrules",
+		"internal/cronexpr", "internal/settings/parse", "wire",
+	},
+	"cmd/queenctl/internal/worker":   {"client", "wire"},
+	"cmd/queenctl/internal/yamlfile": {"internal/settings/parse"},
+	"cmd/queengate":                  {"..."},
+	"cmd/queengate/internal/config":  {"..."},
+	"cmd/queengate/internal/memory":  {},
+	"cmd/queengate/internal/run":     {},
+
+	"controlplane/api": {
+		"controlplane/billing/...", "controlplane/eventtext", "controlplane/guessable", "controlplane/login", "controlplane/monitor",
+		"controlplane/move", "controlplane/payment", "controlplane/webhook", "internal/credentials/bearer", "internal/credentials/keyrules",
+		"internal/fair", "internal/findings", "internal/network/dnsname", "internal/pg", "internal/protocol/movewire",
+		"internal/settings/parse", "plans", "proxy", "proxy/audit", "proxy/auth", "proxy/cells", "proxy/demand", "proxy/refusals", "quota",
+		"quota/meter", "wire",
+	},
+	// It prints the OpenAPI documents for the manual's build.
+	"controlplane/api/internal/printopenapi": {"controlplane/api", "wire"},
+	"controlplane/billing":                   {"controlplane/billing/money", "wire"},
+	"controlplane/billing/money":             {"wire"},
+	// It writes what a control plane would, so it stands on the same ground.
+	"controlplane/bootstrap":  {"internal/pg", "internal/settings/conf", "internal/settings/parse", "plans", "proxy/auth"},
+	"controlplane/cellclient": {"wire"},
+	"controlplane/eventtext":  {"internal/findings", "plans", "wire"},
+	"controlplane/guessable":  {},
+	"controlplane/login": {
+		"controlplane/eventtext", "controlplane/guessable", "controlplane/mail", "controlplane/mailer", "internal/credentials/bearer",
+		"internal/credentials/keyring", "internal/fair", "internal/pg", "internal/settings/parse", "proxy/auth", "wire",
+	},
+	"controlplane/mail": {
+		"controlplane/eventtext", "controlplane/mailer", "internal/credentials/keyring", "internal/findings", "internal/pg", "wire",
+	},
+	"controlplane/mailer": {"internal/settings/parse"},
+	"controlplane/monitor": {
+		"controlplane/eventtext", "internal/findings", "internal/pg", "internal/protocol/usagewire", "plans", "wire",
+	},
+	"controlplane/move": {
+		"controlplane/cellclient", "controlplane/restore/presence", "internal/pg", "internal/protocol/movewire", "plans", "wire",
+	},
+	"controlplane/move/clone":       {"broker/seal", "broker/segment", "internal/protocol/movewire"},
+	"controlplane/move/exportcheck": {"broker/seal", "broker/segment", "internal/protocol/movewire"},
+	"controlplane/payment":          {"internal/credentials/keyring"},
+	"controlplane/restore/presence": {"controlplane/cellclient", "internal/datadir", "internal/pg", "plans"},
+	"controlplane/restore/reconcile": {
+		"controlplane/cellclient", "controlplane/restore/presence", "internal/protocol/epoch", "internal/protocol/kafkawire",
+		"internal/protocol/movewire", "wire",
+	},
+	"controlplane/restore/rehearsal": {
+		"broker", "broker/seal", "broker/segment", "broker/store", "controlplane/restore/reconcile", "controlplane/secrets",
+		"internal/credentials/keyring", "internal/pg", "wire",
+	},
+	"controlplane/secrets": {"internal/credentials/keyring", "internal/pg"},
+	"controlplane/webhook": {
+		"controlplane/eventtext", "internal/credentials/bearer", "internal/credentials/keyring", "internal/pg", "wire",
+	},
+	"controlplane/wipe": {"internal/pg", "plans", "wire"},
+
+	"dashboard":          {"dashboard/webfiles"},
+	"dashboard/manual":   {"dashboard/webfiles"},
+	"dashboard/sdkfiles": {"internal/version", "wire"},
+	"dashboard/webfiles": {},
+
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
 
-	// Helpers for the tests of applications.
-	"client/clienttest": {"client", "wire"},
+	"engine":            {"broker", "broker/cell", "client", "internal/pg"},
 	"engine/enginetest": {"client", "engine", "internal/temppg"},
-	"internal/temppg":   {"internal/datadir", "internal/embedpg", "internal/pg", "migrations"},
-
-	// It prints the OpenAPI documents for the manual's build.
-	"proxy/control/internal/printopenapi": {"proxy/control", "wire"},
-
-	"cmd/queengate/internal/config": {"..."},
-
-	"cmd/queenctl/internal/limittext": {"wire", "internal/parse"},
-	"cmd/queenctl/internal/manifest": {
-		"cmd/queenctl/internal/...", "client/...", "wire", "internal/controlplane/billing/money",
-		"internal/bearer", "internal/cronexpr", "internal/keyrules", "internal/parse",
-	},
-	"cmd/queenctl/internal/worker":   {"client", "wire"},
-	"cmd/queenctl/internal/yamlfile": {"internal/parse"},
 
 	// Both sides verify signed tokens; what a token allows is each side's own business.
-	"internal/bearer": {"internal/fair", "internal/parse"},
+	"internal/credentials/bearer":   {"internal/fair", "internal/settings/parse"},
+	"internal/credentials/keyring":  {},
+	"internal/credentials/keyrules": {"wire"},
+	"internal/cronexpr":             {"wire"},
+	"internal/datadir":              {"internal/settings/textfile"},
 	// Both sides share what is scarce among tenants.
-	"internal/fair":                       {},
-	"internal/conf":                       {"internal/parse", "internal/textfile"},
-	"internal/parse":                      {},
-	"internal/controlplane/demand":        {"internal/pg", "plans", "quota", "wire", "internal/fair"},
-	"internal/controlplane/audit":         {"internal/epoch", "internal/pg", "internal/datadir"},
-	"internal/controlplane/billing":       {"internal/controlplane/billing/money", "wire"},
-	"internal/controlplane/billing/money": {"wire"},
-	"internal/controlplane/payment":       {"internal/keyring"},
-	"internal/controlplane/refusals":      {"internal/pg", "plans", "wire", "internal/fair"},
-	"internal/sdkfiles":                   {"wire", "internal/version"},
-	"internal/version":                    {},
-	"internal/textfile":                   {},
-	"internal/webfiles":                   {},
-	"internal/manual":                     {"internal/webfiles"},
-	"internal/run":                        {},
-	"internal/metric":                     {},
-	"internal/poison":                     {},
-	"internal/wait":                       {},
-	"internal/testkit":                    {},
-	"internal/obs":                        {"internal/version"},
-	"internal/memory":                     {},
-	"internal/small":                      {},
-	"internal/testkit/hangups":            {"internal/netconn"},
-	"internal/testkit/benchdata":          {},
-	"internal/spool":                      {"internal/datadir"},
-	"internal/controlplane/certstore":     {"internal/pg", "internal/keyring"},
-	"internal/keyrules":                   {"wire"},
-	"internal/cronexpr":                   {"wire"},
-	"internal/keyring":                    {},
-	"internal/controlplane/schedule":      {"internal/pg", "plans", "wire", "internal/cronexpr", "internal/fair", "internal/keyring"},
-	"internal/controlplane/webhook":       {"internal/pg", "wire", "internal/bearer", "internal/keyring", "internal/controlplane/eventtext"},
-	"internal/controlplane/monitor":       {"internal/pg", "plans", "wire", "internal/findings", "internal/controlplane/eventtext", "internal/usagewire"},
-	"internal/findings":                   {"wire"},
-	"internal/controlplane/eventtext":     {"internal/findings", "plans", "wire"},
-	"internal/controlplane/mail":          {"internal/controlplane/eventtext", "internal/findings", "internal/keyring", "internal/mailer", "internal/pg", "wire"},
-	"internal/guessable":                  {},
-	"internal/mailer":                     {"internal/parse"},
-	"internal/testkit/dnstest":            {"internal/dnsname", "internal/testkit", "internal/rfc2136"},
-	"internal/dnscache":                   {},
-	"internal/databaseid":                 {},
-	"internal/lineage":                    {},
-	"internal/controlplane/presence":      {"internal/cellclient", "internal/datadir", "internal/pg", "plans"},
-	"internal/controlplane/rehearsal": {
-		"broker", "broker/seal", "broker/segment", "broker/store", "internal/controlplane/reconcile", "internal/controlplane/secrets",
-		"internal/keyring", "internal/pg", "wire",
+	"internal/fair":                  {},
+	"internal/findings":              {"wire"},
+	"internal/network/dnscache":      {},
+	"internal/network/dnsname":       {},
+	"internal/network/httpkit":       {"internal/network/netconn", "internal/telemetry/obs", "internal/telemetry/tracing", "wire"},
+	"internal/network/multiplex":     {},
+	"internal/network/netconn":       {"internal/network/netconn/rawio", "wire"},
+	"internal/network/netconn/rawio": {},
+	"internal/pg": {
+		"internal/datadir", "internal/network/netconn/rawio", "internal/settings/parse", "internal/settings/textfile", "wire",
 	},
-	"internal/controlplane/secrets": {"internal/keyring", "internal/pg"},
-	"internal/dbfault":              {},
-	"internal/dnsname":              {},
-	"internal/rfc2136":              {},
-	"internal/dns01":                {"internal/rfc2136"},
-	"internal/datadir":              {"internal/textfile"},
-	"internal/embedpg":              {"internal/datadir"},
-	"internal/tracing":              {"internal/fair"},
-	"internal/netconn":              {"wire", "internal/netconn/rawio"},
-	"internal/netconn/rawio":        {},
-	"internal/multiplex":            {},
-	"internal/httpkit":              {"wire", "internal/netconn", "internal/obs", "internal/tracing"},
-	"internal/pg":                   {"internal/textfile", "wire", "internal/netconn/rawio", "internal/datadir", "internal/parse"},
-	"internal/testkit/redistest":    {"internal/testkit"},
-	"internal/testkit/pgtest":       {"migrations", "internal/pg", "internal/embedpg", "internal/testkit"},
-	"internal/controlplane/reconcile": {
-		"internal/epoch", "internal/kafkawire", "wire", "internal/controlplane/presence", "internal/cellclient", "internal/movewire",
-	},
-	"internal/cellclient":               {"wire"},
-	"internal/controlplane/clone":       {"broker/seal", "broker/segment", "internal/movewire"},
-	"internal/controlplane/exportcheck": {"broker/seal", "broker/segment", "internal/movewire"},
-	"internal/controlplane/move": {
-		"internal/pg", "internal/controlplane/presence", "internal/cellclient", "internal/movewire", "plans", "wire",
-	},
-	"internal/movewire":  {},
-	"internal/usagewire": {},
-	// It writes what a control plane would, so it stands on the same ground.
-	"internal/controlplane/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},
-	// These start and measure the whole system; no other package may import them.
-	"internal/testkit/launch": {"internal/testkit"},
-	"internal/testkit/stack":  {"internal/testkit/...", "internal/datadir", "migrations"},
-	"test/bench":              {"..."},
-	"test/bench/pipeline":     {"client"},
-	"test/pictures":           {"internal/controlplane/demand", "plans", "quota", "wire"},
-	"test/e2e":                {"..."},
-	"test/e2e/contract":       {"..."},
-	"test/arch":               {},
+	"internal/pg/embedpg":          {"internal/datadir"},
+	"internal/poison":              {},
+	"internal/protocol/databaseid": {},
+	"internal/protocol/dbfault":    {},
+	"internal/protocol/epoch":      {},
+	"internal/protocol/kafkawire":  {"internal/protocol/epoch", "wire"},
+	"internal/protocol/lineage":    {},
+	"internal/protocol/movewire":   {},
+	"internal/protocol/usagewire":  {},
+	"internal/settings/conf":       {"internal/settings/parse", "internal/settings/textfile"},
+	"internal/settings/parse":      {},
+	"internal/settings/textfile":   {},
+	"internal/telemetry/metric":    {},
+	"internal/telemetry/obs":       {"internal/version"},
+	"internal/telemetry/tracing":   {"internal/fair"},
+	"internal/temppg":              {"internal/datadir", "internal/pg", "internal/pg/embedpg", "migrations"},
+	"internal/testkit":             {},
+	"internal/testkit/apitest":     {},
+	"internal/testkit/benchdata":   {},
+	"internal/testkit/changelog":   {},
+	"internal/testkit/cputime":     {},
+	"internal/testkit/dnstest":     {"internal/network/dnsname", "internal/testkit", "tls/rfc2136"},
+	"internal/testkit/hangups":     {"internal/network/netconn"},
+	"internal/testkit/launch":      {"internal/testkit"},
+	"internal/testkit/pgtest":      {"internal/pg", "internal/pg/embedpg", "internal/testkit", "migrations"},
+	"internal/testkit/redistest":   {"internal/testkit"},
+	"internal/testkit/routetest":   {"internal/testkit", "internal/testkit/apitest", "wire"},
+	"internal/testkit/sdkdriver":   {"internal/testkit/launch"},
+	"internal/testkit/seeded":      {},
+	"internal/testkit/smtptest":    {},
+	"internal/testkit/stack":       {"internal/datadir", "internal/testkit/...", "migrations"},
+	"internal/testkit/steady":      {"internal/testkit"},
+	"internal/testkit/tokentest":   {"wire"},
+	"internal/testkit/volume":      {},
+	"internal/testkit/zsh":         {},
+	"internal/version":             {},
+	"internal/wait":                {},
 
-	"test/openapi/withpostgres":  {"internal/testkit/pgtest"},
-	"internal/testkit/apitest":   {},
-	"internal/testkit/changelog": {},
-	"internal/testkit/cputime":   {},
-	"internal/testkit/seeded":    {},
-	"internal/testkit/smtptest":  {},
-	"internal/testkit/volume":    {},
-	"internal/testkit/zsh":       {},
-	"internal/testkit/steady":    {"internal/testkit"},
-	"internal/testkit/routetest": {"internal/testkit", "internal/testkit/apitest", "wire"},
-	"internal/testkit/tokentest": {"wire"},
-	"internal/testkit/sdkdriver": {"internal/testkit/launch"},
-	"sdk/conformance":            {"..."},
-	"sdk/conformance/godriver":   {"client", "wire"},
+	"migrations": {},
+
+	// The last-known-good file is in the data folder.
+	"plans": {"internal/datadir", "internal/pg", "wire"},
+
+	"proxy": {
+		"internal/fair", "internal/findings", "internal/network/httpkit", "internal/network/netconn", "internal/protocol/kafkawire",
+		"internal/protocol/usagewire", "internal/settings/parse", "internal/telemetry/obs", "internal/telemetry/tracing", "plans", "proxy/...",
+		"proxy/audit", "proxy/demand", "proxy/refusals", "proxy/schedule", "quota/...", "wire",
+	},
+	"proxy/audit": {"internal/datadir", "internal/pg", "internal/protocol/epoch"},
+	"proxy/auth": {
+		"internal/credentials/bearer", "internal/fair", "internal/pg", "plans", "proxy/internal/restrict", "wire",
+	},
+	"proxy/cells": {
+		"internal/network/httpkit", "internal/protocol/kafkawire", "internal/protocol/movewire", "internal/protocol/usagewire", "plans",
+		"proxy/internal/upstream", "quota", "wire",
+	},
+	"proxy/demand":            {"internal/fair", "internal/pg", "plans", "quota", "wire"},
+	"proxy/internal/capacity": {"internal/fair", "plans", "proxy/demand", "wire"},
+	"proxy/internal/edge":     {"internal/fair", "internal/network/netconn", "wire"},
+	"proxy/internal/kafka": {
+		"internal/fair", "internal/network/netconn", "internal/protocol/kafkawire", "plans", "proxy/internal/capacity", "proxy/internal/edge",
+		"proxy/internal/restrict", "quota", "wire",
+	},
+	"proxy/internal/longpoll": {"internal/network/netconn", "plans", "proxy/internal/edge", "proxy/internal/upstream", "wire"},
+	"proxy/internal/restrict": {"wire"},
+	"proxy/internal/upstream": {
+		"internal/fair", "internal/network/httpkit", "internal/network/multiplex", "internal/network/netconn", "internal/telemetry/tracing",
+		"plans", "wire",
+	},
+	"proxy/internal/usage": {
+		"internal/protocol/epoch", "internal/protocol/kafkawire", "internal/protocol/usagewire", "plans", "proxy/audit", "proxy/cells",
+		"proxy/internal/capacity", "quota", "quota/meter", "wire",
+	},
+	"proxy/refusals": {"internal/fair", "internal/pg", "plans", "wire"},
+	"proxy/schedule": {
+		"internal/credentials/keyring", "internal/cronexpr", "internal/fair", "internal/pg", "plans", "wire",
+	},
+
+	"quota":                    {"internal/fair", "plans", "quota/...", "wire"},
+	"quota/internal/decide":    {"quota/internal/limit"},
+	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
+	"quota/internal/monthly":   {"quota/internal/limit", "quota/meter"},
+	"quota/internal/redispipe": {"quota/internal/decide"},
+	"quota/internal/waitlist":  {"quota/internal/limit"},
+	// Unsaved usage is in a file.
+	"quota/meter": {"broker/spool", "internal/datadir", "internal/pg", "internal/version"},
+
+	"sdk/conformance":          {"..."},
+	"sdk/conformance/godriver": {"client", "wire"},
+
+	"test/arch":                 {},
+	"test/bench":                {"..."},
+	"test/bench/pipeline":       {"client"},
+	"test/e2e":                  {"..."},
+	"test/e2e/contract":         {"..."},
+	"test/openapi/withpostgres": {"internal/testkit/pgtest"},
+	"test/pictures":             {"plans", "proxy/demand", "quota", "wire"},
+
+	"tls":           {"internal/datadir", "internal/settings/textfile", "tls/certstore", "tls/dns01"},
+	"tls/certstore": {"internal/credentials/keyring", "internal/pg"},
+	"tls/dns01":     {"tls/rfc2136"},
+	"tls/rfc2136":   {},
+
+	"wire": {},
 }
 
 // basics may be imported by every package of the server. They import nothing of this module.
 var basics = []string{
-	"internal/databaseid", "internal/dbfault", "internal/dnscache", "internal/lineage", "internal/metric", "internal/poison", "internal/wait",
+	"internal/protocol/databaseid", "internal/protocol/dbfault", "internal/network/dnscache", "internal/protocol/lineage",
+	"internal/telemetry/metric", "internal/poison", "internal/wait",
 }
 
 // walls are the arrows that must not exist even by a detour, with their reasons.
@@ -401,7 +438,8 @@ func TestWallsHoldAgainstDetours(t *testing.T) {
 	}
 	for _, w := range walls {
 		for from := range imports {
-			if !within(from, []string{w.from + "/..."}) {
+			migrates := from == "broker/cell" && w.to == "migrations" // it assembles a broker for the command and the embedded engine
+			if migrates || !within(from, []string{w.from + "/..."}) {
 				continue
 			}
 			seen := map[string]bool{}
@@ -417,15 +455,14 @@ func TestWallsHoldAgainstDetours(t *testing.T) {
 
 func TestLibrariesImportNoFeature(t *testing.T) {
 	t.Parallel()
-	// internal/cell assembles a broker for both the command and the embedded engine.
-	features := []string{"internal/controlplane/...", "internal/cell", "proxy/...", "broker/...", "quota/..."}
+	features := []string{"controlplane/...", "proxy/...", "broker/...", "quota/..."}
 	for _, p := range list(t) {
-		if !strings.HasPrefix(p.short(), "internal/") || within(p.short(), features) {
+		if !strings.HasPrefix(p.short(), "internal/") {
 			continue
 		}
 		for _, dep := range p.Deps {
 			if path, ours := strings.CutPrefix(dep, module+"/"); ours && within(path, features) {
-				t.Errorf("the library %s depends on %s; a feature belongs in internal/controlplane", p.short(), path)
+				t.Errorf("the library %s depends on %s; a feature belongs in its server or in controlplane", p.short(), path)
 			}
 		}
 	}
@@ -445,12 +482,13 @@ func TestPropertyTestsAreSeeded(t *testing.T) {
 func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
-		"broker/internal/copyguard", "broker/internal/dedupindex", "internal/controlplane/presence", "internal/controlplane/rehearsal",
-		"internal/controlplane/secrets", "internal/temppg",
-		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/controlplane/bootstrap", "test/bench", "test/e2e", "migrations",
-		"test/pictures",
-		"broker/store", "broker/internal/browse", "broker/internal/changefeed", "broker/internal/timers", "broker/internal/manage", "broker/internal/jobactions", "broker/internal/kafka", "plans", "tls", "internal/controlplane/certstore", "internal/controlplane/mail", "internal/controlplane/monitor", "internal/controlplane/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
-		"internal/controlplane/audit", "internal/controlplane/billing", "internal/controlplane/demand", "internal/controlplane/refusals", "internal/controlplane/reconcile", "internal/controlplane/move", "internal/controlplane/schedule",
+		"broker/cell", "broker/internal/browse", "broker/internal/changefeed", "broker/internal/copyguard", "broker/internal/dedupindex",
+		"broker/internal/jobactions", "broker/internal/kafka", "broker/internal/manage", "broker/internal/timers", "broker/store",
+		"cmd/queengate", "controlplane/api", "controlplane/billing", "controlplane/bootstrap", "controlplane/login", "controlplane/mail",
+		"controlplane/monitor", "controlplane/move", "controlplane/restore/presence", "controlplane/restore/reconcile",
+		"controlplane/restore/rehearsal", "controlplane/secrets", "controlplane/webhook", "controlplane/wipe", "internal/pg",
+		"internal/pg/embedpg", "internal/temppg", "internal/testkit/pgtest", "migrations", "plans", "proxy/audit", "proxy/auth", "proxy/demand",
+		"proxy/refusals", "proxy/schedule", "quota/meter", "test/bench", "test/e2e", "test/pictures", "tls", "tls/certstore",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {

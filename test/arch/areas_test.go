@@ -31,7 +31,7 @@ func TestAChangeSelectsTheTestsOfItsAreas(t *testing.T) {
 	})
 	for change, want := range map[string]string{
 		"tls/manager.go":             "ACME",
-		"proxy/login/sso.go":         "Login test/system-browser",
+		"controlplane/login/sso.go":  "Login test/system-browser",
 		"migrations/broker/next.sql": "compat rel-ci",
 		"test/e2e/acme_more_test.go": "ACME",
 		"tls/manager_test.go":        "",

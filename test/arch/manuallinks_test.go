@@ -93,7 +93,7 @@ func TestEveryErrorCodeIsExplained(t *testing.T) {
 		}
 	}
 	for file, text := range programs(t) {
-		if !strings.HasPrefix(file, "sdk/") && !strings.HasPrefix(file, "proxy/login/") {
+		if !strings.HasPrefix(file, "sdk/") && !strings.HasPrefix(file, "controlplane/login/") {
 			continue
 		}
 		for _, m := range clientCode.FindAllStringSubmatch(text, -1) {

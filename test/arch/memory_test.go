@@ -9,7 +9,10 @@ import (
 	"testing"
 )
 
-var serverPackages = []string{"broker/...", "cmd/queengate/...", "engine", "internal/...", "mesh", "plans", "proxy/...", "quota/...", "tls", "wire"}
+var serverPackages = []string{
+	"broker/...", "cmd/queengate/...", "controlplane/...", "dashboard/...", "engine", "internal/...", "plans", "proxy/...", "quota/...",
+	"tls/...", "wire",
+}
 
 // serverSelectors calls visit with each expression of the form a.b in the server's code, and the nodes that enclose it. The first
 // of those is the file, and the second the declaration.
@@ -53,8 +56,8 @@ var borrowedMemory = map[string]string{
 	"broker/internal/httpapi.OwnBody":           "makes it private",
 	"broker/internal/httpapi.CopyForBackground": "copies the request",
 	"broker/segment.cutText":                    "strings point into an immutable segment, which is never reused",
-	"internal/httpkit.Close":                    "overwrites the request",
-	"internal/netconn.Detach":                   "reads only the body's length",
+	"internal/network/httpkit.Close":            "overwrites the request",
+	"internal/network/netconn.Detach":           "reads only the body's length",
 
 	"proxy.readBody":     "reads the body into a buffer of the memory budget",
 	"proxy.readPayload":  "lends it until serve returns; the gateway's own routes own it",
@@ -86,18 +89,18 @@ func TestHandlersOwnTheirBytes(t *testing.T) {
 
 // notPoisoned is all pooled memory that race builds do not overwrite on release.
 var notPoisoned = map[string]string{
-	"broker.pushBatches":               "cleared in every build",
-	"broker/groupcommit.batches":       "cleared in every build",
-	"broker/groupcommit.waiters":       "holds only a channel",
-	"internal/netconn/rawio.transfers": "cleared in every build",
-	"proxy.pushCounters":               "cleared in every build",
-	"wire.pushScanners":                "cleared in every build",
-	"proxy.gzipReaders":                "its buffers are private to the library, and Read copies",
-	"proxy/internal/kafka.gzipReaders": "as proxy.gzipReaders",
-	"proxy/internal/kafka.lz4Readers":  "as proxy.gzipReaders",
-	"proxy/internal/kafka.zstdReaders": "as proxy.gzipReaders",
+	"broker.pushBatches":                       "cleared in every build",
+	"broker/groupcommit.batches":               "cleared in every build",
+	"broker/groupcommit.waiters":               "holds only a channel",
+	"internal/network/netconn/rawio.transfers": "cleared in every build",
+	"proxy.pushCounters":                       "cleared in every build",
+	"wire.pushScanners":                        "cleared in every build",
+	"proxy.gzipReaders":                        "its buffers are private to the library, and Read copies",
+	"proxy/internal/kafka.gzipReaders":         "as proxy.gzipReaders",
+	"proxy/internal/kafka.lz4Readers":          "as proxy.gzipReaders",
+	"proxy/internal/kafka.zstdReaders":         "as proxy.gzipReaders",
 
-	"internal/controlplane/demand.hourSums": "cleared in every build",
+	"proxy/demand.hourSums": "cleared in every build",
 }
 
 var (

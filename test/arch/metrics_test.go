@@ -19,7 +19,7 @@ var (
 )
 
 // tenantMetricFiles declare the tenants' metrics, which are not on the ops port.
-var tenantMetricFiles = []string{"broker/internal/manage/metrics.go", "proxy/control/metrics.go", "proxy/control/allmetrics.go"}
+var tenantMetricFiles = []string{"broker/internal/manage/metrics.go", "controlplane/api/metrics.go", "controlplane/api/allmetrics.go"}
 
 // metricTable lists the metrics declared in the source. A scrape would miss those that appear only with some setting or
 // after some failure. A test in deploy compares the table with real scrapes.

@@ -12,9 +12,9 @@ var cacheableSubprocesses = map[string]string{
 	"broker/store":            "only make baseline runs pg_dump, and the test opens the sources that go list names",
 	"client":                  "go list reads imports that the test binary contains",
 	"cmd/queenctl":            "the test binary runs itself, and sh runs scripts that the tests write",
-	"internal/embedpg":        "sleep reads no file",
+	"internal/pg/embedpg":     "sleep reads no file",
 	"internal/pg":             "the test binary runs itself",
-	"internal/sdkfiles":       "the test writes the program that it builds",
+	"dashboard/sdkfiles":      "the test writes the program that it builds",
 	"internal/testkit/pgtest": "the test binary runs itself",
 	"plans":                   "the test binary runs itself",
 }
@@ -37,9 +37,9 @@ func TestCachedTestsHideNoInputInASubprocess(t *testing.T) {
 
 func TestCacheKeyCoversEveryPostgresFolder(t *testing.T) {
 	t.Parallel()
-	folders := regexp.MustCompile(`(?m)^\t"(/[^"]+)",`).FindAllStringSubmatch(readFile(t, "internal/embedpg/binaries.go"), -1)
+	folders := regexp.MustCompile(`(?m)^\t"(/[^"]+)",`).FindAllStringSubmatch(readFile(t, "internal/pg/embedpg/binaries.go"), -1)
 	if len(folders) == 0 {
-		t.Fatal("found no folder in internal/embedpg")
+		t.Fatal("found no folder in internal/pg/embedpg")
 	}
 	for _, folder := range folders {
 		if !strings.Contains(readFile(t, "scripts/testcache.sh"), folder[1]) {

@@ -18,8 +18,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/tls/certstore"
 )
 
 const (

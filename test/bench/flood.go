@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/controlplane/bootstrap"
+	"github.com/queengate/queengate/controlplane/bootstrap"
 )
 
 // The message rate and burst of the plan free.

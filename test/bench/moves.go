@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/client/control"
-	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/pg/embedpg"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/controlplane/bootstrap"
+	"github.com/queengate/queengate/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"

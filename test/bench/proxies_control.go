@@ -7,7 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/controlplane/bootstrap"
+	"github.com/queengate/queengate/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"

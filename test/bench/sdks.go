@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/queengate/queengate/internal/controlplane/bootstrap"
+	"github.com/queengate/queengate/controlplane/bootstrap"
 )
 
 // sdkPlan is a message rate that a tenant's pushes and deliveries share.

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/network/multiplex"
 	"github.com/queengate/queengate/internal/testkit/benchdata"
 	"github.com/queengate/queengate/wire"
 )

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/queengate/queengate/controlplane/login"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"
-	"github.com/queengate/queengate/proxy/login"
 )
 
 func TestLoginAuthorizationMatrix(t *testing.T) {

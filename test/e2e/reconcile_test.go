@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client/control"
-	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/pg/embedpg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"

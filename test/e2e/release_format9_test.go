@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// Version 9 also has the spool's file "ahead", which package internal/spool tests with a spool of 0.9.0.
+// Version 9 also has the spool's file "ahead", which package broker/spool tests with a spool of 0.9.0.
 
 func TestReleasedDedupIndexAndCompactTopicsAreKept(t *testing.T) {
 	forReleases(t, 9, func(t *testing.T, rel release) {

@@ -18,8 +18,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/kafkawire"
-	"github.com/queengate/queengate/internal/lineage"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/lineage"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"

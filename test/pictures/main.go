@@ -13,8 +13,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/demand"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )

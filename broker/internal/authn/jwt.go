@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/credentials/bearer"
 	"github.com/queengate/queengate/wire"
 )
 

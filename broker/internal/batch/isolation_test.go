@@ -13,7 +13,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 const testJobLanes = 8

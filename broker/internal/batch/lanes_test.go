@@ -11,7 +11,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/lanes"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 // slowRows is a database that takes 2 ms per call, on any number of cores. A call's key is its number modulo 1000.

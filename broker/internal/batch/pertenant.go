@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 // PerTenant gives each tenant a Combiner of its own for as long as it has calls. It is for statements that may take long because of

@@ -45,7 +45,8 @@ func (api *API) delayedJobs(x *httpapi.Exchange, f *joblist.Filter, cursor strin
 	page, more, err := api.DB.DelayedJobs(ctx, x.Caller.Tenant, want)
 	for i := range page {
 		d := &page[i]
-		lane := &store.BrowsePartition{ID: d.PartitionID, UID: d.PartitionUID, Name: d.Partition, Queue: store.Queue{Tenant: x.Caller.Tenant, Name: d.Queue}}
+		queue := store.Queue{Tenant: x.Caller.Tenant, Name: d.Queue}
+		lane := &store.BrowsePartition{ID: d.PartitionID, UID: d.PartitionUID, Name: d.Partition, Queue: queue}
 		rows = append(rows, messageRow{
 			lane: lane, job: d.State(), id: d.ID, transactionID: d.TransactionID, offset: noOffset, created: d.CreatedAt,
 			view: api.Payloads.View(lane, frameOf(d), x.Caller.WithholdPayloads),

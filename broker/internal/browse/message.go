@@ -19,14 +19,15 @@ func (api *API) getMessage(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error) {
+	find := func(ctx context.Context, lane *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error) {
 		m, err := api.DB.Message(ctx, lane, at.TransactionID)
 		if err != nil {
 			return nil, nil, err
 		}
 		l, err := api.DB.LetterAt(ctx, x.Caller.Tenant, lane.UID, at.TransactionID, "")
 		return m, l, err
-	})
+	}
+	return api.serveMessage(x, at.Partition, find)
 }
 
 // getMessageAt returns the message at an offset, for as long as the log or a dead letter has it.
@@ -39,18 +40,21 @@ func (api *API) getMessageAt(x *httpapi.Exchange) error {
 	if err != nil || offset < 0 {
 		return wire.Errorf(wire.InvalidRequest, "offset must be a whole number, 0 or more")
 	}
-	return api.serveMessage(x, at.Partition, func(ctx context.Context, lane *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error) {
+	find := func(ctx context.Context, lane *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error) {
 		m, err := api.DB.MessageAt(ctx, lane, offset)
 		if err != nil {
 			return nil, nil, err
 		}
 		l, err := api.DB.LetterAtOffset(ctx, x.Caller.Tenant, lane.UID, offset)
 		return m, l, err
-	})
+	}
+	return api.serveMessage(x, at.Partition, find)
 }
 
 // serveMessage responds with the message that find returns, or else with its dead letter.
-func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func(context.Context, *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error)) error {
+func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID,
+	find func(context.Context, *store.BrowsePartition) (*store.StoredMessage, *store.Letter, error),
+) error {
 	if err := x.ReserveResponse(dlq.MaxPageBytes); err != nil {
 		return err
 	}

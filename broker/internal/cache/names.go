@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/small"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/small"
 )
 
 // Names caches queues with their options and partitions with their ids. Ids are never reused and statements report

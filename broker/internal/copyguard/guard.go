@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/internal/lineage"
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/protocol/lineage"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/internal/lineage"
+	"github.com/queengate/queengate/internal/protocol/lineage"
 )
 
 // moveStall is how long the owner's heartbeat must have stood still before the cell follows a move. A gateway that can still

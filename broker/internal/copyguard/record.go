@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/internal/lineage"
+	"github.com/queengate/queengate/internal/protocol/lineage"
 )
 
 const (

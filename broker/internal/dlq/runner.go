@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/wire"
 )

@@ -22,7 +22,7 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/wire"
 )
 

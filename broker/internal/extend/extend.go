@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 

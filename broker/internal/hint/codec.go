@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/mesh"
+	"github.com/queengate/queengate/broker/mesh"
 )
 
 // Frame kinds. A frame holds any number of entries, which the receiver handles like local events.

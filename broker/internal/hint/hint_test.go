@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/groupcommit"
-	"github.com/queengate/queengate/mesh"
+	"github.com/queengate/queengate/broker/mesh"
 )
 
 func TestHintsOfOnePartitionAreOne(t *testing.T) {

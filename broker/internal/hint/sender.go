@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/groupcommit"
+	"github.com/queengate/queengate/broker/mesh"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/mesh"
 )
 
 // Broadcaster is the sending side of the mesh.

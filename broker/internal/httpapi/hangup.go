@@ -1,6 +1,6 @@
 package httpapi
 
-import "github.com/queengate/queengate/internal/netconn"
+import "github.com/queengate/queengate/internal/network/netconn"
 
 // WatchClient makes HangUp report any close from now on, for a request that waits for messages. It returns HangUp.Done.
 func (x *Exchange) WatchClient() <-chan struct{} {

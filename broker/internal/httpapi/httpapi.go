@@ -12,9 +12,9 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/netconn"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/network/netconn"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 	"github.com/queengate/queengate/wire"
 )
 

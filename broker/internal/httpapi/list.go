@@ -9,7 +9,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 )
 
 // maxListMemory is how much of a List stays in memory.

@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 )
 
 const epochEndsSQL = `SELECT w.n::integer, (SELECT queen.current_epoch($1)), queen.epoch_end($1,

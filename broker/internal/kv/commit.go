@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/wire"
 )
 

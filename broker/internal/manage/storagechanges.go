@@ -6,7 +6,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/usagewire"
+	"github.com/queengate/queengate/internal/protocol/usagewire"
 )
 
 // sqlStorageChanges finds changes by the transaction ids in the row headers. Scanning these narrow tables is cheaper than a log or

@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/wire"
 )
 

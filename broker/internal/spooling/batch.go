@@ -11,8 +11,8 @@ import (
 	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/wire"
 )
 

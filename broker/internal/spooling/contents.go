@@ -3,7 +3,7 @@ package spooling
 import (
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/broker/spool"
 )
 
 // Size is an amount of messages.

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/spool"
 )
 
 func TestDrainDoesNotSplitAPush(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/seal"
-	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/wire"
 )
 

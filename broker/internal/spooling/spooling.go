@@ -1,7 +1,7 @@
 // Package spooling keeps pushed messages on disk while the database cannot take them, and stores them when it can.
 //
 // It owns the record format, the tenants' shares, the drain and its backpressure. The files themselves belong to
-// internal/spool, and the broker decides when the database is unavailable.
+// broker/spool, and the broker decides when the database is unavailable.
 //
 // The drain stores each partition's messages in order. A message whose earlier write had an unknown outcome is searched for
 // first, so it is not stored twice. A message that can never be stored goes to the quarantine; any other error leaves it in
@@ -22,8 +22,8 @@ import (
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/jobid"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/network/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 

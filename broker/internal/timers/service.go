@@ -18,7 +18,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/kafkawire"
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/seal"
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/wire"
 )
 

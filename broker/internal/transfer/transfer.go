@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/seal"
-	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/protocol/movewire"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -13,7 +13,7 @@ interface Question {
   answers: string[];
 }
 
-const site = new URL('../../../internal/manual/static/dist/', import.meta.url);
+const site = new URL('../../manual/static/dist/', import.meta.url);
 const read = (path: string, base: URL | string) => readFileSync(new URL(path, base), 'utf8');
 
 let entries: SearchEntry[];

@@ -4,7 +4,7 @@ import { readNames, showNames } from '../src/lib/names';
 import { parseBytes, parseCount, parseMilliseconds, parseRate, parseRateLimit, parseSeconds } from '../src/lib/parse';
 import { taskCall } from '../src/lib/tasks';
 
-/** Each name has a table in internal/parse/testdata, which the Go parser passes too. */
+/** Each name has a table in internal/settings/parse/testdata, which the Go parser passes too. */
 const parsers: Record<string, (text: string) => unknown> = {
   count: parseCount,
   rate: parseRate,
@@ -16,7 +16,7 @@ const parsers: Record<string, (text: string) => unknown> = {
 
 for (const [name, parse] of Object.entries(parsers)) {
   test(`${name} is read as the server reads it`, () => {
-    const file = new URL(`../../../internal/parse/testdata/${name}.json`, import.meta.url);
+    const file = new URL(`../../../internal/settings/parse/testdata/${name}.json`, import.meta.url);
     const table = JSON.parse(readFileSync(file, 'utf8')) as { valid: object; invalid: Record<string, string> };
     for (const [text, value] of Object.entries(table.valid)) expect(parse(text), text).toBe(value);
     for (const [text, error] of Object.entries(table.invalid)) expect(() => parse(text), text).toThrow(error);

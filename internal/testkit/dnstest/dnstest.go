@@ -14,9 +14,9 @@ import (
 	"github.com/libdns/libdns"
 	"github.com/miekg/dns"
 
-	"github.com/queengate/queengate/internal/dnsname"
-	"github.com/queengate/queengate/internal/rfc2136"
+	"github.com/queengate/queengate/internal/network/dnsname"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/tls/rfc2136"
 )
 
 const config = `server:

@@ -10,7 +10,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/queengate/queengate/internal/dnsname"
+	"github.com/queengate/queengate/internal/network/dnsname"
 )
 
 // Responses of a Resolver other than addresses.

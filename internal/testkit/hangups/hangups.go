@@ -4,7 +4,7 @@ package hangups
 import (
 	"net"
 
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 )
 
 // closed is a connection whose peer has hung up.

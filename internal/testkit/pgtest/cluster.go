@@ -11,7 +11,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/pg/embedpg"
 	"github.com/queengate/queengate/internal/testkit"
 )
 

@@ -1,5 +1,5 @@
 -- The end of tenants and clusters: which are to be removed, how far that has come, and the last deed. The gateways' driver
--- (proxy/wipe) calls these; docs/design/storage.md tells the whole story.
+-- (controlplane/wipe) calls these; docs/design/storage.md tells the whole story.
 
 -- change_status raises unless a tenant or cluster may go from one state to the other, and returns whether that is a change.
 -- Every state may follow every other, but nothing follows deleting: the wipe may have begun.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/demand"
 )
 
 // Plans supplies the clusters' cells and request rates.

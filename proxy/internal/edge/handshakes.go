@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 )
 
 // maxHandshakeTurn ends the turn of a handshake that is not computing, such as one that waits for its certificate.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 )
 
 func TestHandshakesComputeInTurns(t *testing.T) {

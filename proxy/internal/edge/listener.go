@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
 )
 
 // Config holds the limits of client connections. proxy.Config describes its fields.

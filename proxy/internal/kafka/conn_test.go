@@ -27,9 +27,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/kafkawire"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/network/netconn"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 )
 
 // checkOffsets returns the response that refuses req if it would bring new topics into another team's group, and otherwise nil.

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 )
 
 // maxTopicAge is how long lastTopics keeps an entry. It exceeds sarama's default refresh interval of ten minutes.

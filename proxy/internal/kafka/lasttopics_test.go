@@ -6,7 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 )
 
 func TestLastTopicsOfABusyClusterEvictOnlyItsOwn(t *testing.T) {

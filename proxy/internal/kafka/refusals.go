@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/kafkawire"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/netconn"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	"github.com/queengate/queengate/wire"
 )
 

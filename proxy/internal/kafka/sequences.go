@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 )
 
 // sequences keeps the batches of idempotent producers in order across connections.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/dnscache"
+	"github.com/queengate/queengate/internal/network/dnscache"
 )
 
 // DNS refresh interval and timeout for dns+ endpoints.

@@ -12,9 +12,9 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/databaseid"
-	"github.com/queengate/queengate/internal/lineage"
-	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/network/multiplex"
+	"github.com/queengate/queengate/internal/protocol/databaseid"
+	"github.com/queengate/queengate/internal/protocol/lineage"
 )
 
 // Health thresholds; see docs/design/gateway.md.

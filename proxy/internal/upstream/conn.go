@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/dnscache"
-	"github.com/queengate/queengate/internal/multiplex"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/dnscache"
+	"github.com/queengate/queengate/internal/network/multiplex"
+	"github.com/queengate/queengate/internal/network/netconn"
 	"github.com/queengate/queengate/internal/poison"
 )
 

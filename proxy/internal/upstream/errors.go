@@ -5,7 +5,7 @@ import (
 	"io"
 	"syscall"
 
-	"github.com/queengate/queengate/internal/dnscache"
+	"github.com/queengate/queengate/internal/network/dnscache"
 )
 
 // ErrBrokerDead ends a request whose broker stopped responding to probes.

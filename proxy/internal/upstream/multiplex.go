@@ -11,8 +11,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/multiplex"
-	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/network/multiplex"
+	"github.com/queengate/queengate/internal/network/netconn"
 )
 
 // SendSmall is Send for a whole request that does not wait and has a short response. It uses a stream of the multiplexed

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/internal/dnscache"
+	"github.com/queengate/queengate/internal/network/dnscache"
 	"github.com/queengate/queengate/plans"
 )
 

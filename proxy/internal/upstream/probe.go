@@ -8,9 +8,9 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/dbfault"
-	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/network/httpkit"
+	"github.com/queengate/queengate/internal/network/multiplex"
+	"github.com/queengate/queengate/internal/protocol/dbfault"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/wire"
 )

@@ -6,8 +6,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/netconn"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/network/netconn"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 // Progress is how far a request got, which decides whether it can be retried.

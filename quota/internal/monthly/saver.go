@@ -16,7 +16,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/telemetry/metric"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/meter"

@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/queengate/queengate/internal/dnscache"
+	"github.com/queengate/queengate/internal/network/dnscache"
 )
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)

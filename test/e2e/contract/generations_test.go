@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/broker/spool"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"

@@ -168,17 +168,17 @@ var All = append([]Mutant{
 	},
 	{
 		"the spool answers before its file is on disk",
-		edit("internal/spool/file.go", `	if err := o.f.Sync(); err != nil {
+		edit("broker/spool/file.go", `	if err := o.f.Sync(); err != nil {
 		return fmt.Errorf("spool: %w", err)
 	}
 	o.synced`, "	o.synced"),
 		Kill{Run: []string{"-workloads", "W13", "-nemeses", "N16"}, Rule: "D4"}.
-			andTest("./internal/spool", "TestAppendFailsIfItsFileCannotBeSynced"),
+			andTest("./broker/spool", "TestAppendFailsIfItsFileCannotBeSynced"),
 	},
 	{
 		"the spool does not check what it reads",
-		edit("internal/spool/file.go", "if binary.LittleEndian.Uint32(b[8:]) != k.check(n, data) {", "if false {"),
-		test("./internal/spool", "TestDamageIsNoticedWhereverItIs"),
+		edit("broker/spool/file.go", "if binary.LittleEndian.Uint32(b[8:]) != k.check(n, data) {", "if false {"),
+		test("./broker/spool", "TestDamageIsNoticedWhereverItIs"),
 	},
 	{
 		"the spool lets go of messages before the database has them",
@@ -225,8 +225,8 @@ var All = append([]Mutant{
 	},
 	{
 		"the mesh believes every certificate",
-		edit("mesh/keys.go", "return a.believe(s.PeerCertificates[0])", "return nil"),
-		test("./mesh", "TestAStrangerIsRefusedByBothSidesAndCounted|TestCertificateFilesTrustTheirAuthorityOnly"),
+		edit("broker/mesh/keys.go", "return a.believe(s.PeerCertificates[0])", "return nil"),
+		test("./broker/mesh", "TestAStrangerIsRefusedByBothSidesAndCounted|TestCertificateFilesTrustTheirAuthorityOnly"),
 	},
 	{
 		"a place under a cap is not given back",

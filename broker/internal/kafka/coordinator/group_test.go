@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
 
-	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/protocol/kafkawire"
 	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 

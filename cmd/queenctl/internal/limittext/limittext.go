@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/keyrules"
+	"github.com/queengate/queengate/internal/credentials/bearer"
+	"github.com/queengate/queengate/internal/credentials/keyrules"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/keyrules"
+	"github.com/queengate/queengate/internal/credentials/keyrules"
 	"github.com/queengate/queengate/wire"
 )
 

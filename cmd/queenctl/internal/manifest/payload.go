@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 )
 
 // maxPayloadBytes is the server's limit. Stopping there keeps aliases from using much memory.

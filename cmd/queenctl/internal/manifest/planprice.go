@@ -11,8 +11,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/controlplane/billing/money"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/controlplane/billing/money"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

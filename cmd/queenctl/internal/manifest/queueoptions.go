@@ -13,7 +13,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/cmd/queenctl/internal/limittext"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

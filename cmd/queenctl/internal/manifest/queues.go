@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

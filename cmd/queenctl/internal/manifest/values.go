@@ -17,7 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/queengate/queengate/cmd/queenctl/internal/limittext"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -16,12 +16,12 @@ import (
 	"github.com/caddyserver/certmagic"
 	"github.com/libdns/cloudflare"
 
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/dnsname"
-	"github.com/queengate/queengate/internal/parse"
-	"github.com/queengate/queengate/internal/rfc2136"
+	"github.com/queengate/queengate/internal/network/dnsname"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/parse"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/tls"
+	"github.com/queengate/queengate/tls/rfc2136"
 )
 
 // Values of acme.challenges and acme.dns_provider.

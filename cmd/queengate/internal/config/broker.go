@@ -15,12 +15,12 @@ import (
 	"github.com/queengate/queengate/broker/groupcommit"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/seal"
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/cmd/queengate/internal/memory"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/memory"
-	"github.com/queengate/queengate/internal/obs"
-	"github.com/queengate/queengate/internal/parse"
-	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/parse"
+	"github.com/queengate/queengate/internal/settings/textfile"
+	"github.com/queengate/queengate/internal/telemetry/obs"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 func declareEphemeral(s *conf.Set, c *broker.EphemeralConfig) {

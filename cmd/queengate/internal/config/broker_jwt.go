@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/credentials/bearer"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/wire"
 )
 

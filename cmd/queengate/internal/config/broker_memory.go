@@ -1,8 +1,8 @@
 package config
 
 import (
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/memory"
+	"github.com/queengate/queengate/cmd/queengate/internal/memory"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // shareOfMemory is the size of a cache that takes its share of broker.memory_mb.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker"
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/plans"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/proxy"
 )
 

@@ -3,8 +3,8 @@ package config
 import (
 	"fmt"
 
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/settings/parse"
 )
 
 // Kafka holds the kafka section.

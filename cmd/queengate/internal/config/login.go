@@ -3,8 +3,8 @@ package config
 import (
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/controlplane/login"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // Login holds the login, oidc and smtp sections.

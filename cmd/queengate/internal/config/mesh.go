@@ -4,8 +4,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/mesh"
+	"github.com/queengate/queengate/broker/mesh"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // Mesh holds the settings of notifications between the brokers of a cell.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/obs"
-	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/internal/settings/conf"
+	"github.com/queengate/queengate/internal/telemetry/obs"
+	"github.com/queengate/queengate/internal/telemetry/tracing"
 )
 
 // Otel holds the settings of OpenTelemetry tracing.

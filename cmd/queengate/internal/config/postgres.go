@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // Database holds the address and TLS settings of a PostgreSQL server.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // This file maps the environment variables of Queen's broker and proxy to settings. An invalid value is an error here,

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // queenVariables are the names that Queen's broker reads, and those of the proxy's database.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/settings/conf"
 	"github.com/queengate/queengate/tls"
 )
 

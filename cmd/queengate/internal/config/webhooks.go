@@ -4,8 +4,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/controlplane/webhook"
+	"github.com/queengate/queengate/controlplane/webhook"
+	"github.com/queengate/queengate/internal/settings/conf"
 )
 
 // Webhooks holds the webhooks section.

@@ -26,7 +26,7 @@ interface OpenAPI {
   components: { schemas: Schemas };
 }
 
-/** The output of proxy/control/internal/printopenapi. */
+/** The output of controlplane/api/internal/printopenapi. */
 export interface Documents {
   queues: OpenAPI;
   control: OpenAPI;

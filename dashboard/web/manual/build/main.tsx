@@ -1,4 +1,4 @@
-// Builds the tenants' manual from docs/ and the OpenAPI documents. The Go package internal/manual embeds the result.
+// Builds the tenants' manual from docs/ and the OpenAPI documents. The Go package dashboard/manual embeds the result.
 import { build } from 'esbuild';
 import { readFileSync } from 'node:fs';
 import { basename } from 'node:path';

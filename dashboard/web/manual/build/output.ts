@@ -3,7 +3,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, parse } from 'node:path';
 import { prefix } from './page';
 
-const folder = '../../internal/manual/static/dist';
+const folder = '../manual/static/dist';
 const files = new Map<string, string | Uint8Array>();
 
 export function addFile(name: string, content: string | Uint8Array) {

@@ -1,5 +1,5 @@
 // Reads typed durations, sizes and counts, and throws an Error that says how to write what it cannot read.
-// It mirrors the Go package internal/parse; both are tested against the tables in that package's testdata.
+// It mirrors the Go package internal/settings/parse; both are tested against the tables in that package's testdata.
 
 /** An exact fraction. */
 type Ratio = [numerator: bigint, denominator: bigint];
