@@ -5,12 +5,12 @@
 // that decides it:
 //
 //	push.go         queen.push_bundle, through broker/groupcommit
-//	pop.go          queen.claim_bundle, or queen.claim_spans on an unordered queue; broker/park has the pops that wait
+//	pop.go          queen.claim_ready and then queen.claim_bundle, or queen.claim_spans on an unordered queue
 //	ack.go          queen.ack_bundle, or queen.ack_spans on an unordered queue
 //	transaction.go  queen.transact
 //
-// broker/store calls the routines, and the other features are under internal. Behind gateways, a request's tenant comes from a
-// signed token. A standalone broker can check its clients' tokens instead: see JWT.
+// broker/store calls the routines, broker/park has the pops that wait, and the other features are under internal. Behind gateways,
+// a request's tenant comes from a signed token. A standalone broker can check its clients' tokens instead: see JWT.
 //
 // A push is refused as a whole until its first message is stored; after that, each item has its own result. Within a
 // partition, messages keep the order of the request. An error says whether a retry could store or consume twice

@@ -26,7 +26,7 @@ import (
 //
 // The handler's goroutine owns the pop in every state except one: a parked pop is normally detached. Its handler has
 // returned and released the request and buffers. That leaves 2 to 3 KB: the popCall, its waiter, and a connection with a
-// hang-up watcher. No goroutine owns a detached pop, and only three things touch it:
+// hang-up watcher. parkDetached parks it in a new goroutine. After that none owns it, and only three things touch it:
 //
 //   - OnHangUp, from the watcher's goroutine, which ends the wait;
 //   - beginHandoff, from a push's goroutine, under the park mutex that also guards waking;

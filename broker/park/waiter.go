@@ -79,8 +79,8 @@ func (w *Waiter) Unpin() {
 }
 
 // Reserve reserves ready partitions, oldest first, until the waiter has width of them, and returns all that it has reserved.
-// No other waiter gets them before Report, Return or Leave. An empty result means that none is known to be ready; the
-// database may already have more.
+// No other waiter gets them before Report, Return or Leave, unless they are shared (shared.go). An empty result means that none is
+// known to be ready; the database may already have more.
 func (w *Waiter) Reserve(width int) []int64 { return w.ReserveFor(width, math.MaxInt) }
 
 // ReserveFor is like Reserve, but stops once the reserved partitions are known to hold the given number of messages. That
@@ -324,7 +324,7 @@ func (w *Waiter) Wait(until time.Time, gone <-chan struct{}) Wake {
 }
 
 // Park is Wait without a goroutine. If there is no need to wait, it returns the reason and false. Otherwise it returns
-// true, and wake is later called once, in a new goroutine, with the reason that the wait ended.
+// true, and resume is later called once, in a new goroutine, with the reason that the wait ended.
 func (w *Waiter) Park(until time.Time, resume func(Wake)) (wake Wake, parked bool) {
 	w.readySet.queue.mu.Lock()
 	defer w.readySet.queue.mu.Unlock()

@@ -57,8 +57,9 @@ const (
 // and a row that moved under the claim another.
 const claimRounds = 4
 
-// ClaimBundle claims for many pops in one statement and one commit. Result i answers claims[i], one Claimed per
-// candidate in order. Missing cursors are seeded by the group's registration in a short statement of their own; a named
+// ClaimBundle claims for many pops. It runs claim_spans, claim_ready and up to claimRounds of claim_bundle as needed, each in one
+// commit. Result i answers claims[i], one Claimed per candidate in order.
+// Missing cursors are seeded by the group's registration in a short statement of their own; a named
 // group without one, since it was deleted, is told to register.
 //
 // A pop takes its candidates in order until its budget, of messages or bytes, or its cap on partitions is spent; each

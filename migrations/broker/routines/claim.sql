@@ -1,4 +1,5 @@
 -- claim_bundle leases (or, under auto ack, commits) the next messages of many pops in one statement and one commit.
+-- It is the general routine for ordered queues. The broker first tries queen.claim_ready, which serves only the common case.
 -- Partitions whose log may hold encrypted messages are leased under auto ack too: what cannot be decrypted must not be
 -- passed over, so the broker settles the lease itself once it has opened them.
 --
@@ -45,8 +46,8 @@
 --
 -- The pop leases 15..22, and gets the first two segments. A later candidate of that pop may add two messages.
 --
--- Rows: first one per candidate with what the snapshot says, then one per delivered segment of what was taken; a
--- candidate of the second kind is taken whatever its first row says. 00_constants.sql names the states.
+-- Rows: first one per candidate with what the snapshot says, then one per delivered segment of what was taken. A candidate
+-- is taken only if it has segment rows, whose `after` is first - 1 instead of the cursor. 00_constants.sql names the states.
 --
 -- Plans: every lookup is by key whatever the statistics say, so the plan is generic, and the ways by which a cached
 -- plan of an empty table could read a grown one whole are closed.
@@ -102,7 +103,7 @@ BEGIN
                     WHEN p.paused THEN queen.state_empty()
                     WHEN k.lease_expires_at > v_now THEN queen.state_leased()
                     WHEN p.last_offset <= k.committed THEN queen.state_empty()
-                    ELSE queen.state_chosen() END AS state
+                    ELSE queen.state_chosen() END AS state -- so far; within_memory has the final choice
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(pop, id, pos)
           LEFT JOIN LATERAL (
                 -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
@@ -156,9 +157,6 @@ BEGIN
                  WHERE s.state = queen.state_chosen() AND h.base_offset IS NULL AND g.partition_id = s.id AND g.base_offset > s.want
                  ORDER BY g.base_offset LIMIT 1) f ON true
     ), with_gates AS (
-        -- sure is the number of messages this candidate is certain to yield: exact without a delay, else its first
-        -- segment; one when it conflates. The running sum over earlier candidates says how much of the budget can be left.
-        --
         -- A window gathers for so long from the oldest message that waits: counted from the newest one, a partition that
         -- is written without pause would never deliver. One in which enough has gathered has none.
         SELECT h.*, h.state = queen.state_chosen() AND h.head IS NULL AS emptied,
@@ -169,6 +167,8 @@ BEGIN
                queen.is_isolated(h.expired, p_max_deliveries[h.pos]) IS TRUE AS isolated
           FROM with_first_segment h
     ), with_earlier_counts AS (
+        -- sure_before counts the messages that the pop's earlier candidates are certain to yield. With a delay, only the first
+        -- segment of each is certain. A conflating one yields one.
         SELECT g.*,
                coalesce(sum(CASE WHEN NOT g.open THEN NULL WHEN g.conflate THEN 1
                                  ELSE least(g.reach, CASE WHEN g.delay IS NOT NULL THEN g.head_end END) - g.start + 1 END)
@@ -196,7 +196,7 @@ BEGIN
     ), within_batch AS (
         SELECT c.*, CASE WHEN c.conflate THEN c.tail ELSE least(c.tail, c.start + c.budget - c.taken_before - 1)::bigint END AS through,
                c.open AND c.taken_before < c.budget AND c.isolated_before = 0 AND (c.open_before = 0 OR NOT c.isolated)
-                   AND (p_partitions[c.pop] <= 0 OR c.open_before < p_partitions[c.pop]) AS chosen
+                   AND (p_partitions[c.pop] <= 0 OR c.open_before < p_partitions[c.pop]) AS in_batch
           FROM (SELECT r.*, coalesce(sum(CASE WHEN NOT r.open THEN NULL WHEN r.conflate THEN 1 ELSE r.tail - r.start + 1 END)
                                    OVER earlier, 0) AS taken_before
                   FROM with_visible_end r
@@ -204,13 +204,13 @@ BEGIN
     ), with_size_estimate AS (
         -- Segments are weighed only where all that the chosen partitions retain could be too much. first is where
         -- delivery begins, and its segment.
-        SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER same_pop > p_bytes[c.pop] AS heavy,
-               sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER same_pop > nullif(p_memory[c.pop], 0) AS may_overflow,
+        SELECT c.*, c.in_batch AND sum(c.retained_bytes) FILTER (WHERE c.in_batch) OVER same_pop > p_bytes[c.pop] AS heavy,
+               sum(c.retained_bytes) FILTER (WHERE c.in_batch) OVER same_pop > nullif(p_memory[c.pop], 0) AS may_overflow,
                bool_or(c.state = queen.state_unseeded() AND c.last_offset >= c.want) OVER same_pop
-                   AND sum(CASE WHEN c.conflate THEN 1 ELSE c.through - c.start + 1 END) FILTER (WHERE c.chosen) OVER same_pop < c.budget
-                   AND (p_partitions[c.pop] <= 0 OR count(*) FILTER (WHERE c.chosen) OVER same_pop < p_partitions[c.pop]) AS seed_first,
+                   AND sum(CASE WHEN c.conflate THEN 1 ELSE c.through - c.start + 1 END) FILTER (WHERE c.in_batch) OVER same_pop < c.budget
+                   AND (p_partitions[c.pop] <= 0 OR count(*) FILTER (WHERE c.in_batch) OVER same_pop < p_partitions[c.pop]) AS seed_first,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first,
-               CASE WHEN c.conflate AND c.chosen THEN (
+               CASE WHEN c.conflate AND c.in_batch THEN (
                     SELECT g.base_offset FROM queen.log_segments g
                      WHERE g.partition_id = c.id AND g.base_offset <= c.through
                      ORDER BY g.base_offset DESC LIMIT 1)
@@ -237,7 +237,7 @@ BEGIN
                r.emptied, r.open, r.due_at, r.start, r.first, r.first_base, p_auto[r.pop] AND NOT r.sealed AS auto, r.may_overflow,
                r.version, r.history, r.expired, r.exhausted_at, r.queue_id, r.held_until, r.passed,
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
-               r.chosen AND NOT r.seed_first
+               r.in_batch AND NOT r.seed_first
                    AND (NOT r.heavy OR r.bytes <= r.room OR r.begins_pop OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
           FROM with_bytes_left r
           LEFT JOIN LATERAL (
