@@ -88,8 +88,9 @@ func (d Driver) Start(ctx context.Context) (*Process, error) {
 	cmd := exec.CommandContext(ctx, d.Command[0], d.Command[1:]...)
 	cmd.Dir, cmd.Stderr = root, &stderr
 	cmd.Env = append(os.Environ(), "DENO_NO_UPDATE_CHECK=1", "DO_NOT_TRACK=1")
-	// The command may be a wrapper, such as go run, so its whole group is killed.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// The command may be a wrapper, such as go run, so its whole group is killed. Linux schedules a session as a whole, so a driver
+	// with thousands of threads does not starve the others.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	p := &Process{cmd: cmd, exited: make(chan struct{})}
 	cmd.Cancel = p.killGroup
 	if p.stdin, err = cmd.StdinPipe(); err != nil {
