@@ -20,7 +20,8 @@ const (
 // coalescer combines concurrent calls into requests. A call is sent at once, unless a request younger than coalesceHold is
 // under way. The calls that arrive meanwhile share the next request.
 type coalescer[T any] struct {
-	send func([]T) // runs in a goroutine of its own
+	send    func([]T)     // runs in a goroutine of its own
+	spacing time.Duration // if set, each request holds later calls for so long, however soon it ends
 
 	mu      sync.Mutex // guards all below
 	limit   int        // of calls in one request
@@ -58,6 +59,11 @@ func (c *coalescer[T]) drain() {
 		c.waiting, c.held = nil, len(calls) > 0
 		c.mu.Unlock()
 		if len(calls) == 0 {
+			return
+		}
+		if c.spacing > 0 {
+			time.AfterFunc(c.spacing, c.drain)
+			c.send(calls)
 			return
 		}
 		takeover := time.AfterFunc(coalesceHold, c.drain)

@@ -23,6 +23,8 @@ const (
 	skipsAfterEmptyPop = 15
 	// maxLeasesPerPop is the server's limit.
 	maxLeasesPerPop = 128
+	// backgroundSpacing is the time between the acks for which no worker waits. Fewer requests cost both sides less CPU time.
+	backgroundSpacing = 10 * time.Millisecond
 )
 
 // maxCoalescedAcks is how many of a consumer's leases fill an ack. With half of them in each, the process handles one half while
@@ -52,10 +54,10 @@ func (d *delivery) complete(list []Settlement) (results []AckResult, next *batch
 	own := &completion{list: list, began: time.Now(), workerLeft: d.workerLeft, overdue: make(chan struct{}), done: make(chan struct{})}
 	mayShare := len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active()
 	switch {
+	case mayShare && d.workerLeft: // its wait costs no worker's time, however few there are
+		d.backgroundAcks.add(own)
 	case mayShare && d.cohort != nil:
 		d.cohort.finish(own)
-	case mayShare && d.workerLeft: // its wait costs no worker's time, however few there are
-		d.acks.add(own)
 	default:
 		go d.sendCompletions([]*completion{own})
 	}
@@ -193,6 +195,7 @@ func (w *consumer) receiveNext(pop *nextPop, free []*completion, took time.Durat
 	w.buffer.receive(pop.prefetch, leases[served:])
 	prefetch, _ := w.estimate.wanted()
 	w.acks.setLimit(maxCoalescedAcks(w.o.Workers + prefetch))
+	w.backgroundAcks.setLimit(maxCoalescedAcks(w.o.Workers + prefetch))
 	return leases
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
@@ -230,6 +231,55 @@ func cutOffWithFullBuffer(s *session) {
 		return s.depth() == 0
 	})
 	equal(s, "dead letters", len(s.deadLetters()), 0)
+}
+
+func renewalAfterQuickJobs(s *session) {
+	const lease = 3 * time.Second
+	b := s.fillBuffer(fields{"leaseMs": lease.Milliseconds()})
+	b.awaitReturns()
+	s.awaitRequestAfter("/lease", lease)
+	completeAll(b.running)
+	for range slowPerRound - prefetchWorkers {
+		d := b.takeSlow(1)[0]
+		equal(s, "the attempt of "+d.TransactionID, d.DeliveryAttempt, 1)
+		d.complete()
+	}
+	s.awaitDepth(0)
+	b.wantNoLog()
+}
+
+// backgroundAckFault returns a scenario in which a fault hits one ack whose workers have gone on to prefetched jobs.
+func backgroundAckFault(f fault) func(*session) {
+	return func(s *session) {
+		const jobs = 300
+		var hit atomic.Bool
+		do[any](s, "configure", fields{"options": fields{"unordered": true}})
+		s.seed("Default", numbered(jobs)...)
+		s.inject("/ack", always, func(x *exchange, forward func()) {
+			noWorkerWaits := strings.Contains(x.uri, "leases=0") || !strings.Contains(x.uri, "leases=")
+			if noWorkerWaits && strings.Contains(x.uri, "prefetch=") && hit.CompareAndSwap(false, true) {
+				f(x, forward)
+			} else {
+				distant(x, forward)
+			}
+		})
+		c := s.consume(fields{"concurrency": 2 * prefetchWorkers, "leaseMs": 3000, "quick": "m"})
+		s.awaitDepth(0)
+		c.stop()
+		equal(s, "whether the fault has occurred", hit.Load(), true)
+		c.wantEachOnce(jobs)
+	}
+}
+
+func stopAmongQuickJobs(s *session) {
+	const jobs = 1000
+	do[any](s, "configure", fields{"options": fields{"unordered": true}})
+	s.seed("Default", numbered(jobs)...)
+	c := s.consumeQuick(nil)
+	c.take(quickPerRound)
+	c.stop()
+	c.wantNoLog()
+	equal(s, "the unfinished jobs", s.depth(), jobs-len(c.Events("message")))
 }
 
 // poisonAmongPrefetchedJobs kills the worker's process whenever it runs the poison job.

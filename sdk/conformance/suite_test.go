@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
@@ -150,6 +151,11 @@ var scenarios = []scenario{
 	{"prefetch: hold", holdWithFullBuffer, 0},
 	{"prefetch: blocked event loop", blockedLoopWithFullBuffer, slow},
 	{"prefetch: cut off", cutOffWithFullBuffer, slow},
+	{"prefetch: a slow job after quick ones is renewed", renewalAfterQuickJobs, slow},
+	{"prefetch: a failed ack of finished jobs", backgroundAckFault(unavailable("none")), 0},
+	{"prefetch: a throttled ack of finished jobs", backgroundAckFault(refuse(429, "rate_limited", 4*time.Second)), slow},
+	{"prefetch: a silent ack of finished jobs", backgroundAckFault(hang), slow},
+	{"prefetch: a stop acknowledges finished jobs", stopAmongQuickJobs, 0},
 	{"prefetch: only the poison job dies", poisonAmongPrefetchedJobs, slow},
 	{"prefetch: a returned job among many partitions", returnedJobsAmongPartitions, 0},
 	{"prefetch: a backlog on free", backlogOnFree, 0},

@@ -6,6 +6,7 @@ import contextvars
 import functools
 import inspect
 import logging
+import os
 import ssl
 import threading
 import weakref
@@ -20,6 +21,7 @@ from ._delivery import BaseMessage, Start
 from ._errors import Duration, PushResult, invalid
 from ._fetch import FetchResult
 from ._fork import reset_after_fork
+from ._gevent import halt_after_fork
 from ._handler import check_payload, check_result
 from ._jobs import AsyncJobs, Job, JobState
 from ._kv import AsyncKV, AsyncLock, Entry
@@ -234,11 +236,13 @@ class Queue(_Handle, Generic[T]):
                     raise invalid(needs_async)
 
         def call_each(run: Run) -> None:
+            pid = os.getpid()
             while True:
                 message = Message(run.delivery, self._async._decode_payload, self._runtime, run.cancelled)
                 contextvars.copy_context().run(call, message, run.span)
                 if not run.advance():
                     return
+                halt_after_fork(pid)
 
         def handle(run: Run) -> "asyncio.Future[None]":
             return self._runtime.transport.threads.run(lambda: call_each(run), self._runtime.loop.inbox)

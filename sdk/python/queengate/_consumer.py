@@ -12,6 +12,7 @@ from ._renewal import Renewals
 from ._returns import Returns
 from ._shared_acks import SharedAcks
 from ._subscription import Subscription
+from ._thread_acks import SentAck, ThreadAcks
 from ._worker import Worker
 
 STOP_TIMEOUT = 20  # with _FINAL_ACK_SECONDS, below the 30 seconds after which Kubernetes kills a process
@@ -39,11 +40,12 @@ class Consumer:
     async def run(self) -> None:
         sub = self._sub
         consumers = sub.transport.connections().consumers
-        self._acks = SharedAcks(sub, self._buffer)  # it needs the running loop
+        self._acks = SharedAcks(sub, self._buffer)  # these need the running loop
+        self._thread_acks = ThreadAcks(sub, self._buffer, self._acks, self._start_worker)
         consumers.add(self.shut_down)
         try:
             deadline = await self._poll_until_stopped()
-            await wait_all(self._workers, deadline - now())
+            await self._await_workers(deadline)
         finally:
             try:
                 await self._interrupt_workers()
@@ -84,6 +86,14 @@ class Consumer:
         await sub.yield_to_polls()
         return deadline
 
+    async def _await_workers(self, deadline: float) -> None:
+        """Also waits for the acks of jobs that threads have left behind, which may start further workers."""
+        while True:
+            self._thread_acks.flush()
+            if not (tasks := [*self._workers, *self._thread_acks.requests]) or now() >= deadline:
+                return
+            await wait_all(tasks, deadline - now())
+
     async def _interrupt_workers(self) -> None:
         sub = self._sub
         sub.out_of_time = True
@@ -93,7 +103,8 @@ class Consumer:
             worker.runner.wake()
         deadline = now() + _FINAL_ACK_SECONDS
         try:
-            await wait_all([*self._workers, *sub.polls], _FINAL_ACK_SECONDS)
+            await self._await_workers(deadline)
+            await wait_all(sub.polls, deadline - now())
             await wait_all(self._returns.requests, deadline - now())
             await sub.lost_pops.close(deadline - now())
         finally:
@@ -104,9 +115,9 @@ class Consumer:
             for task in sub.background:
                 task.cancel()
 
-    def _start_worker(self, lease: Lease) -> None:
-        worker = Worker(self._sub, self._acks, self._buffer, self._renewals, self._backlog)
-        task = self._sub.spawn(worker.run(lease, self._rest))
+    def _start_worker(self, lease: Lease, sent: SentAck | None = None) -> None:
+        worker = Worker(self._sub, self._acks, self._buffer, self._renewals, self._backlog, self._thread_acks)
+        task = self._sub.spawn(worker.run(lease, self._rest, sent))
         self._workers[task] = worker
         task.add_done_callback(self._end_worker)
 

@@ -12,7 +12,7 @@ from ._delivery import BaseMessage
 from ._errors import Later, Reject
 from ._event_loop import LoopMonitor
 from ._lease import Ack, Delivery
-from ._run import Run
+from ._run import JobSource, Run
 from ._subscription import Subscription
 
 _SLOW_HANDLER_SECONDS = 300  # between warnings about a handler that has not returned
@@ -34,8 +34,10 @@ def check_result(result: object) -> None:
 class HandlerRunner:
     """Runs one worker's handlers as tasks or on threads, so that it can go on without one that ignores its cancellation."""
 
-    def __init__(self, subscription: Subscription) -> None:
+    def __init__(self, subscription: Subscription, jobs: JobSource | None) -> None:
         self.lease_lost = False
+        self.run: Run | None = None  # the latest
+        self._jobs = jobs
         self._sub = subscription
         self._loop = asyncio.get_running_loop()
         self._woken: asyncio.Future[None] = self._loop.create_future()
@@ -58,7 +60,8 @@ class HandlerRunner:
 
     async def handle(self, first: Delivery, monitor: LoopMonitor) -> Ack:
         """Runs the handler, and returns the ack that its outcome calls for. Earlier messages of the run are completed."""
-        sub, run = self._sub, Run(first, self._sub.is_stopping, self._sub.transport.tracer)
+        sub = self._sub
+        run = self.run = Run(first, sub.is_stopping, sub.transport.tracer, self._jobs)
         first.lease.count_transactions(-first.lease.unsent_transactions)  # those of a handler that failed
         self._last_abandoned = None
         task = self._start(run, monitor)
@@ -74,13 +77,15 @@ class HandlerRunner:
             task.cancel()
             run.span.end()
             return Ack(run.delivery, "retry")
-        if not task.done():
+        if not (task.done() or run.succeeded):
             await self._abandon(task)
             timed_out = None if interrupted else TimeoutError(f"the handler timed out after {sub.timeout:g} s")
             run.span.end(timed_out or asyncio.CancelledError("the handler was cancelled"))
             return self._unfinished(run.delivery, timed_out)
-        error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
-        if not error and first.lease.unsent_transactions > 0:
+        error: BaseException | None = None
+        if task.done():  # otherwise its thread only waits for the next job
+            error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
+        if not error and run.delivery.lease.unsent_transactions > 0:
             error = RuntimeError("the transaction was never sent; use message.commit() in a with statement")
         run.span.end(error)
         return self._unfinished(run.delivery, error) if error else Ack(run.delivery)
@@ -150,7 +155,7 @@ class HandlerRunner:
 
     def _warn_if_slow(self, run: Run) -> float:
         """Logs a handler that has run for long. Returns the seconds until the next warning is due."""
-        running = 0 if run.started is None else now() - run.started
+        running = 0 if (started := run.started) is None else now() - started
         if running >= _SLOW_HANDLER_SECONDS:
             self._sub.log.warning("queue %r: message %r: handler is still running after %.0f s",
                                   self._sub.queue, run.delivery.fields["transactionId"], running)

@@ -12,6 +12,8 @@ from ._clock import now
 from ._errors import LeaseLostError, invalid
 from ._retry import Notify
 
+ACK_INTERVAL = 1  # seconds between the acks of a batch's finished messages
+
 _MAX_DELAY = 86_400
 _MAX_FAILURES = 100  # in one request of a consumer; each carries an error text
 
@@ -22,7 +24,8 @@ class Lease:
     An ack other than "completed" ends the lease. On an unordered queue a consumer therefore defers it and runs the rest
     of the batch. Any request that settles a later message carries the deferred acks, or it would complete their messages.
 
-    A handler's thread may call `finish`, `count_transactions` and `on_close`. All other changes happen on the event loop.
+    A handler's thread may start and finish messages, and call `count_transactions`, `limit_acks` and `on_close`. All other
+    changes happen on the event loop.
     """
 
     def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None, age: float = 0) -> None:
@@ -31,6 +34,7 @@ class Lease:
         self.warn_of_retry = warn_of_retry
         self.expiry = now() + length
         self.valid_until = self.expiry - age  # the earliest that it may expire; no handler starts later
+        self.upkeep_at = self.valid_until - length + min(ACK_INTERVAL, length / 3)  # renewals and periodic acks begin
         self.start_by = math.inf  # finite for a prefetched job, until its handler starts
         self.held = True
         self.cancelled_offset: int | None = None  # of the job whose cancel has ended it

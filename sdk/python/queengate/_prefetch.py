@@ -1,5 +1,6 @@
 """Holds leased jobs until a worker is free, or gives them back."""
 
+import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -32,6 +33,8 @@ class PrefetchBuffer:
         self._requests: list[PrefetchRequest] = []  # the open ones, oldest first
         self._coming = 0  # the jobs that they ask for
         self._waiting = 0  # free workers; never more than _coming
+        self._threads = 0  # in `block_for_job`
+        self._changed = threading.Condition()  # guards _threads
         self._alarm = Alarm(self._check)
 
     def ask(self, room: int) -> PrefetchRequest | None:
@@ -60,34 +63,53 @@ class PrefetchBuffer:
 
     def reserve(self) -> bool:
         """Promises a free worker the next job, if one is here or on its way."""
-        if not self._spare():
+        if self._spare() <= 0:
             return False
         self._waiting += 1
         self._serve_waiting()
         return True
 
+    def block_for_job(self, seconds: float) -> None:
+        """Blocks a handler's thread while a job for it is on its way, for at most so long."""
+        if self._jobs or self._spare() <= 0:
+            return
+        with self._changed:
+            self._threads += 1
+            self._changed.wait_for(lambda: self._jobs or self._spare() < 0, min(seconds, _MAX_WAIT))
+            self._threads -= 1
+
+    def take(self) -> Lease | None:
+        """Returns the oldest job, if one is here. Handlers' threads call it too, so jobs may vanish at any time."""
+        try:
+            return self._jobs.popleft()
+        except IndexError:
+            return None
+
     def clear(self, *also: Lease) -> None:
         """Gives back the buffered jobs, those that are on their way, and `also`. Prefetching then pauses."""
         self.estimate.pause()
-        self._give_back([*also, *self._jobs])
-        self._jobs.clear()
+        self._give_back([*also, *iter(self.take, None)])
         self._requests.clear()
         self._coming = 0
         self._alarm.cancel()
         self._serve_waiting()
 
     def _spare(self) -> int:
-        """Returns the number of jobs that no worker has reserved."""
-        return len(self._jobs) + self._coming - self._waiting
+        """Returns the number of jobs that no worker or thread has reserved."""
+        return len(self._jobs) + self._coming - self._waiting - self._threads
 
     def _serve_waiting(self) -> None:
         while self._waiting > (0 if self._jobs else self._coming):
             self._waiting -= 1
-            self._serve(self._jobs.popleft() if self._jobs else None)
+            self._serve(self.take())
+        if self._threads:
+            with self._changed:
+                self._changed.notify_all()
 
     def _check(self) -> None:
         """Clears the buffer if its oldest job or request is overdue."""
-        if self._jobs and now() > self._jobs[0].start_by or self._requests and now() > self._requests[0].deadline:
+        deadlines = [job.start_by for job in self._jobs.copy()] + [request.deadline for request in self._requests]
+        if deadlines and now() > min(deadlines):
             self.clear()
-        elif self._jobs or self._requests:
+        elif deadlines:
             self._alarm.ring_by(now() + _CHECK_EVERY)

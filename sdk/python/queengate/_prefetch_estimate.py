@@ -1,6 +1,7 @@
 """Predicts how many jobs a consumer starts before more can arrive."""
 
 import math
+from collections.abc import Iterable
 
 from ._clock import now
 from ._lease import Lease
@@ -11,7 +12,7 @@ _PAUSE = 1  # second after a return, so that a mix of quick and slow jobs does n
 _ROUND_TRIPS = 2  # covers slow responses, and the time between two acks
 
 
-def _was_interrupted(job: Lease) -> bool:
+def was_interrupted(job: Lease) -> bool:
     """Whether an earlier lease of the job may have expired."""
     fields = job.messages[0]
     return bool(fields["deliveryAttempt"] > fields.get("failures", 0) + 1)
@@ -29,16 +30,18 @@ class PrefetchEstimate:
 
     def begin(self, job: Lease) -> float:
         """Records the start of a job, and returns the time to pass to `end`."""
-        self._interrupted += _was_interrupted(job)
+        self._interrupted += was_interrupted(job)
         return now()
 
     def end(self, job: Lease, began: float) -> None:
+        self._interrupted -= was_interrupted(job)
+        self.note_finished([now() - began])
+
+    def note_finished(self, handler_times: Iterable[float]) -> None:
         time = now()
-        self._interrupted -= _was_interrupted(job)
         self._recent *= math.exp((self._updated - time) / _HORIZON)
         self._updated = time
-        if time - began < _HORIZON:
-            self._recent += 1
+        self._recent += sum(seconds < _HORIZON for seconds in handler_times)
 
     def note_response(self, offered: bool, took: float) -> None:
         """Records whether a response offers prefetching, and how long after the end of a job it has arrived."""

@@ -1,11 +1,20 @@
-"""Consecutive messages that a handler thread works through without returning to the event loop."""
+"""Consecutive messages and prefetched jobs that a handler thread works through without returning to the event loop."""
 
 import threading
 from collections.abc import Callable
+from typing import Protocol
 
 from ._clock import now
-from ._lease import Delivery
+from ._lease import Delivery, Lease
 from ._tracing import NO_SPAN, Tracer
+
+
+class JobSource(Protocol):
+    """The part of ThreadAcks that a handler's thread calls."""
+
+    def await_job(self, finished: Lease) -> None: ...
+
+    def exchange(self, finished: Lease, took: float) -> Lease | None: ...
 
 
 class Cancellation:
@@ -28,12 +37,14 @@ class Cancellation:
 class Run:
     """The message whose handler is running. Two thread switches per message would cost more than most handlers."""
 
-    def __init__(self, delivery: Delivery, stopping: Callable[[], bool], tracer: Tracer) -> None:
+    def __init__(self, delivery: Delivery, stopping: Callable[[], bool], tracer: Tracer, jobs: JobSource | None = None) -> None:
         self.delivery = delivery
         self.cancelled = Cancellation()  # of this message
         self.started: float | None = None
-        self.span = NO_SPAN  # of this message; the consumer ends the last one
+        self.succeeded = False  # its handler has returned before any cancellation, so the timeout is over
+        self.span = NO_SPAN  # of this message; the consumer ends it unless the thread has
         self._tracer = tracer
+        self._jobs = jobs
         self._stopping = stopping
         self._lock = threading.Lock()
 
@@ -49,23 +60,48 @@ class Run:
         return True
 
     def advance(self) -> bool:
-        """Completes the message and moves to the next. Returns False if the consumer must decide instead."""
+        """Completes the message, and moves to the next or to a prefetched job. Returns False if the consumer must decide."""
+        self.succeeded = not self.cancelled.is_set
         lease, position = self.delivery
+        if self.span is not NO_SPAN and self._may_advance():
+            finished, self.span = self.span, NO_SPAN
+            finished.end()  # before the next timeout starts, and outside the lock, because an exporter may block
+        if position + 1 == len(lease.messages):
+            return self._advance_to_job()
         with self._lock:
-            if (position + 1 == len(lease.messages) or self.cancelled.is_set or self._stopping() or not lease.held
-                    or lease.unsent_transactions > 0 or lease.deferred or now() >= lease.valid_until):
+            if not self._may_advance():
                 return False
             lease.finish(position)
             self.delivery = Delivery(lease, position + 1)
-            self.cancelled, self.started = Cancellation(), now()
-            if self.span is NO_SPAN:
-                return True
-            finished, self.span = self.span, self._tracer.process(self.delivery.fields)
-        finished.end()  # outside the lock, because an exporter may block
+            self.cancelled, self.started, self.succeeded = Cancellation(), now(), False
+            self.span = self._tracer.process(self.delivery.fields)
         return True
 
+    def _advance_to_job(self) -> bool:
+        if not self._jobs or self.started is None or not self._may_advance():
+            return False
+        lease, took = self.delivery.lease, now() - self.started
+        self._jobs.await_job(lease)
+        with self._lock:
+            if not self._may_advance() or not (job := self._jobs.exchange(lease, took)):
+                return False
+            self.delivery, self.cancelled = Delivery(job, 0), Cancellation()
+            if not self.start():
+                self.started = None
+            self.succeeded = False
+        return self.started is not None
+
+    def _may_advance(self) -> bool:
+        lease = self.delivery.lease
+        return lease.live and not (self.cancelled.is_set or self._stopping() or lease.unsent_transactions > 0 or lease.deferred)
+
+    def current_lease(self) -> Lease:
+        with self._lock:
+            return self.delivery.lease
+
     def time_left(self, timeout: float | None) -> float | None:
-        return timeout if timeout is None or self.started is None else self.started + timeout - now()
+        started = self.started  # a thread may reset it
+        return timeout if timeout is None or self.succeeded or started is None else started + timeout - now()
 
     def cancel(self, timeout: float | None = None) -> bool:
         """Cancels the message and ends the run; with `timeout`, only if this message has run for so long."""

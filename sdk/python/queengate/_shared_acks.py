@@ -17,15 +17,16 @@ from ._tokens import RecentToken
 
 _SHARE_ABOVE_WORKERS = 4
 _MIN_CALLS, _MAX_CALLS = 16, 128  # that fill a request; a response brings at most 128 leases
-_BACKGROUND_SPACING = 0.02  # seconds between the acks for which no worker waits, so that they share requests
+BACKGROUND_SPACING = 0.02  # seconds between the acks for which no worker waits, so that they share requests
 _SMALL_ACK = 8  # messages; a larger one is worth a request and a pop of its own
 _SKIPPED_POPS = 15  # after an empty one, because each pop is charged as a request
 
 _Result = tuple[Lease | None, QueengateError | None]
 Overdue = asyncio.Task[_Result]
+AckResult = _Result | Overdue
 
 
-class _Completion(NamedTuple):
+class Completion(NamedTuple):
     lease: Lease
     free: bool  # its worker wants the next lease
     began: float
@@ -40,25 +41,30 @@ class SharedAcks:
     def __init__(self, sub: Subscription, buffer: PrefetchBuffer) -> None:
         self._sub = sub
         self._buffer = buffer
-        self._coalescer = Coalescer(self._send, _calls_per_request(sub.concurrency))
-        self._background = Coalescer(self._send, _MAX_CALLS, spacing=_BACKGROUND_SPACING)
+        self._coalescer = Coalescer(self.send, _calls_per_request(sub.concurrency))
+        self._background = Coalescer(self.send, _MAX_CALLS, spacing=BACKGROUND_SPACING)
         self._pops_to_skip = 0
         self._alone_until = 0.0
         self._token = RecentToken(sub.transport.tokens) if sub.transport.tokens else None
 
-    async def complete(self, lease: Lease, free: bool) -> _Result | Overdue:
+    @property
+    def background_calls(self) -> int:
+        """The completions that fill a request for which no worker waits."""
+        return 1 if now() < self._alone_until else self._background.max_calls
+
+    async def complete(self, lease: Lease, free: bool) -> AckResult:
         """Sends a completion, and repeats it only after a 429. Returns the next lease and the error; both can be set.
 
         If the response is overdue, it returns a task that will have them.
         """
-        call = _Completion(lease, free, now())
+        call = Completion(lease, free, now())
         worth_a_wait = self._sub.concurrency > _SHARE_ABOVE_WORKERS or not free
         if (worth_a_wait and self._sub.grants_leases
                 and lease.finished - lease.acked <= _SMALL_ACK and now() >= self._alone_until):
             return await (self._coalescer if free else self._background).add(call)
-        return (await self._send([call]))[0]
+        return (await self.send([call]))[0]
 
-    async def _send(self, calls: list[_Completion]) -> Sequence[_Result | Overdue]:
+    async def send(self, calls: list[Completion]) -> Sequence[AckResult]:
         sub, woken = self._sub, asyncio.Event()
         request = sub.spawn_in_background(self._request(calls, woken.set))
         request.add_done_callback(lambda _: woken.set())
@@ -73,7 +79,7 @@ class SharedAcks:
                                            outcome="unknown"))
         return [sub.spawn_in_background(result(index)) for index in range(len(calls))]
 
-    async def _request(self, calls: list[_Completion], on_overdue: Callable[[], None]) -> list[_Result]:
+    async def _request(self, calls: list[Completion], on_overdue: Callable[[], None]) -> list[_Result]:
         """Sends one ack, whose pop serves the free workers first and then the buffer."""
         sub, failure, began, offered = self._sub, None, now(), False
         leases = [call.lease for call in calls]

@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 
 from ._backlog import BacklogWatch
 from ._clock import Alarm, now, sleep, wait_all
@@ -11,14 +11,15 @@ from ._delivery import lease_retry, settle
 from ._errors import QueengateError
 from ._event_loop import BlockWatch, before_handlers
 from ._handler import HandlerRunner
-from ._lease import Ack, Delivery, Lease
+from ._lease import ACK_INTERVAL, Ack, Delivery, Lease
 from ._prefetch import PrefetchBuffer
 from ._renewal import Renewals
 from ._retry import Retry
-from ._shared_acks import Overdue, SharedAcks
+from ._run import JobSource
+from ._shared_acks import AckResult, Overdue, SharedAcks
 from ._subscription import Subscription
+from ._thread_acks import SentAck
 
-_ACK_INTERVAL = 1
 _PAUSED_CHECK_SECONDS = 0.1
 
 
@@ -30,8 +31,8 @@ class Worker:
     """Handles one lease after another, for as long as its completions bring the next."""
 
     def __init__(self, sub: Subscription, acks: SharedAcks, buffer: PrefetchBuffer, renewals: Renewals,
-                 backlog: BacklogWatch) -> None:
-        self.runner = HandlerRunner(sub)
+                 backlog: BacklogWatch, jobs: JobSource | None = None) -> None:
+        self.runner = HandlerRunner(sub, jobs)
         self.replaced = False  # another worker runs a prefetched job in its place, while it waits for its last ack
         self._resting = False
         self._buffer = buffer
@@ -44,18 +45,19 @@ class Worker:
         self._alarm = Alarm(self._start_tasks)
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def run(self, lease: Lease | None, rest: Callable[[], Awaitable[Lease | None]]) -> None:
-        """`rest` waits until a worker that has been replaced can replace another."""
+    async def run(self, lease: Lease | None, rest: Callable[[], Awaitable[Lease | None]], sent: SentAck | None = None) -> None:
+        """`rest` waits until a worker that has been replaced can replace another. With `sent`, the lease only awaits that ack."""
         self._blocks = BlockWatch()
         try:
             while lease:
-                self._lease, self._completing, self.runner.lease_lost, self._blocks.longest = lease, False, False, 0
+                self._lease, self._completing, self._blocks.longest = lease, False, 0
+                self.runner.run, self.runner.lease_lost = None, False
                 lease.limit_acks(self._sub.is_stopping)
                 self._start_tasks()
-                end_batch = self._backlog.begin(lease)
-                with closing(lease):
-                    end_batch(last := await self._handle_all(lease))
-                    lease = await self._complete(lease) if lease.held and not last else None
+                try:
+                    lease, sent = await (self._await_ack(sent) if sent else self._process()), None
+                finally:
+                    self._lease.close()
                 self._cancel_tasks()
                 if self._expired:
                     await self._settle_expired(*self._expired)
@@ -70,13 +72,24 @@ class Worker:
             self.runner.alarm.cancel()
             self._blocks.end()
 
+    async def _process(self) -> Lease | None:
+        """Returns the next lease, if the ack has brought one."""
+        end_batch = self._backlog.begin(self._lease)
+        end_batch(last := await self._handle_all(self._lease))
+        return await self._complete(self._lease) if self._lease.held and not last else None
+
+    async def _await_ack(self, sent: SentAck) -> Lease | None:
+        self.replaced = self._completing = True
+        return await self._conclude(self._lease, await sent())
+
     def _start_tasks(self) -> None:
         """Starts the lease's renewals and periodic acks when they are due. Most leases end before that."""
         if self._resting:  # the alarm was set for a lease that has ended
             return
-        lease = self._lease
-        if (due := lease.valid_until - lease.length + min(_ACK_INTERVAL, lease.length / 3)) > now():
-            self._alarm.ring_by(due)
+        time = now()  # read first, because a thread may leave its lease until `upkeep_at`
+        lease = self.runner.run.current_lease() if self.runner.run else self._lease
+        if lease.upkeep_at > time:
+            self._alarm.ring_by(lease.upkeep_at)
         elif not self._tasks:
             self._tasks += map(self._sub.spawn, (self._keep(lease), self._ack_periodically(lease)))
 
@@ -94,6 +107,7 @@ class Worker:
             began = self._buffer.estimate.begin(lease)
             ack = await self.runner.handle(Delivery(lease, first), self._blocks.monitor)
             self._buffer.estimate.end(lease, began)
+            lease = self._lease = ack.delivery.lease  # a thread may have gone on to prefetched jobs
             if lease.start_by < math.inf:  # a prefetched job has not started
                 self._buffer.clear(lease)
                 return ack
@@ -126,7 +140,10 @@ class Worker:
             await self._send(lease)
             return None
         self.replaced = self._buffer.reserve()
-        result = await self._acks.complete(lease, free=not self.replaced)
+        return await self._conclude(lease, await self._acks.complete(lease, free=not self.replaced))
+
+    async def _conclude(self, lease: Lease, result: AckResult) -> Lease | None:
+        """Repeats a completion that is overdue or has failed, and returns the next lease."""
         if not isinstance(result, tuple):
             return await self._repeat_overdue(lease, result)
         following, error = result
@@ -206,7 +223,7 @@ class Worker:
         while lease.held and not self._completing:
             await self._send(lease, end=min(lease.deferred, default=None))
             if lease.held:
-                await sleep(_ACK_INTERVAL)
+                await sleep(ACK_INTERVAL)
         if not lease.held and lease.acked < len(lease.messages) and not lease.deferred_sent:
             self.runner.lose_lease()
 

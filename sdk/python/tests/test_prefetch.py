@@ -4,10 +4,13 @@ import asyncio
 import unittest
 from unittest import mock
 
+from queengate._handler import HandlerRunner
 from queengate._lease import Delivery, Lease
 from queengate._prefetch import PrefetchBuffer
 from queengate._prefetch_estimate import PrefetchEstimate
 from queengate._run import Run
+from queengate._thread_acks import ThreadAcks
+from queengate._tracing import NO_SPAN
 from queengate._worker import Worker
 
 
@@ -70,6 +73,62 @@ class PrefetchTest(unittest.TestCase):
         self.alarm.call_args.args[0]()
         buffer.receive(request, [late])
         self.assertEqual((served, returned), ([None], [late]))
+
+    def test_the_timeout_applies_to_each_job_and_not_to_the_wait_between_them(self):
+        following, jobs = job(), mock.Mock()
+        run = Run(Delivery(job(), 0), lambda: False, mock.Mock(process=lambda _: NO_SPAN), jobs)
+        jobs.exchange.return_value = following
+
+        def wait(_):
+            self.time += 0.2
+            self.assertFalse(run.cancel(0.1))
+
+        jobs.await_job = wait
+        run.start()
+        self.time += 0.05
+        self.assertTrue(run.advance())
+        self.assertEqual((run.current_lease(), jobs.exchange.call_args.args[1]), (following, 0.05))
+        self.assertFalse(run.cancel(0.1))
+        self.time += 0.11
+        self.assertTrue(run.cancel(0.1))
+        self.assertFalse(run.advance())
+
+    def test_a_slow_exporter_times_out_no_message(self):
+        for messages in (1, 2):
+            def export():
+                self.time += 0.2
+                self.assertFalse(run.cancel(0.1))
+
+            first = Delivery(Lease(job().messages * messages, 30, None), 0)
+            tracer = mock.Mock(process=lambda _: mock.Mock(end=export))
+            run = Run(first, lambda: False, tracer, mock.Mock(exchange=lambda *_: job()))
+            run.start()
+            self.assertEqual((run.advance(), run.cancel(0.1)), (True, False))
+
+    def test_a_thread_does_not_start_an_old_job(self):
+        old = job()
+        old.note_prefetched(0.25)
+        run = Run(Delivery(job(), 0), lambda: False, mock.Mock(), mock.Mock(exchange=lambda *_: old))
+        run.start()
+        self.time += 0.26
+        self.assertEqual((run.advance(), run.current_lease(), run.started), (False, old, None))
+
+
+class ThreadTest(unittest.IsolatedAsyncioTestCase):
+    async def test_it_does_not_leave_an_interrupted_job(self):
+        following = job()
+        acks = ThreadAcks(mock.Mock(), mock.Mock(take=lambda: following), mock.Mock(background_calls=16), mock.Mock())
+        self.assertIsNone(acks.exchange(job(attempt=2), 0))
+
+    async def test_the_stop_timeout_completes_the_job_of_a_waiting_thread(self):
+        def handler(run):
+            run.advance()  # no job arrives
+            return asyncio.Future()  # and the thread has not reported that yet
+
+        sub = mock.Mock(handler=handler, is_stopping=lambda: False, out_of_time=True, timeout=None)
+        runner = HandlerRunner(sub, mock.Mock(exchange=lambda *_: None))
+        ack = await runner.handle(Delivery(job(), 0), mock.Mock())
+        self.assertEqual(ack.status, "completed")
 
 
 class RestingWorkerTest(unittest.IsolatedAsyncioTestCase):

@@ -13,10 +13,14 @@ export class Coalescer<Call> {
   readonly #waiting: Call[] = [];
   #holding = false;
 
-  /** `send` gives each call its result, and must not reject. */
+  /**
+   * `send` gives each call its result, and must not reject. With `spacingMs`, a request holds later calls for so long,
+   * however soon it ends.
+   */
   constructor(
     public maxCalls: number,
     private readonly send: (calls: Call[]) => Promise<void>,
+    private readonly spacingMs?: number,
   ) {}
 
   add(call: Call): void {
@@ -41,8 +45,8 @@ export class Coalescer<Call> {
     if (this.#waiting.length > 0) {
       let cancelTimer: CancelTimer | undefined;
       await new Promise<void>((release) => {
-        cancelTimer = startTimer(release, HOLD_MS);
-        void this.send(this.#waiting.splice(0)).then(release);
+        cancelTimer = startTimer(release, this.spacingMs ?? HOLD_MS);
+        void this.send(this.#waiting.splice(0)).then(this.spacingMs ? undefined : release);
       });
       cancelTimer?.();
     }

@@ -18,6 +18,8 @@ const MAX_UNSHARED_WORKERS = 4;
 const MAX_SHARED_MESSAGES = 8;
 /** How many small, lone completions ask for no lease after an empty pop, which is charged too. */
 const ACKS_WITHOUT_POP = 15;
+/** The time between the acks for which no worker waits. Fewer requests cost both sides less CPU time. */
+const BACKGROUND_SPACING_MS = 10;
 
 /** The lease that a completion has brought, or its release. */
 export type NextLease = Lease | Promise<undefined> | undefined;
@@ -41,6 +43,7 @@ function completionsPerRequest(leases: number): number {
 /** Completes the batches of a consumer's workers in shared requests, which also fetch their next leases. */
 export class SharedAcks {
   readonly #calls: Coalescer<Completion>;
+  readonly #background: Coalescer<Completion>;
   #popsToSkip = 0;
   #aloneUntil = 0;
 
@@ -50,6 +53,7 @@ export class SharedAcks {
     private readonly buffer: PrefetchBuffer,
   ) {
     this.#calls = new Coalescer(completionsPerRequest(context.concurrency), (calls) => this.#send(calls));
+    this.#background = new Coalescer(MAX_SHARED_LEASES, (calls) => this.#send(calls), BACKGROUND_SPACING_MS);
   }
 
   /** Acknowledges a lease whose messages are all completed. `receive` may get the next lease even if the ack fails. */
@@ -63,7 +67,8 @@ export class SharedAcks {
   #add(call: Completion): void {
     // A few workers would lose more by waiting for each other than they save.
     const shares = (this.context.concurrency > MAX_UNSHARED_WORKERS || !call.receive) && this.polls.severalLeases;
-    if (shares && call.acks.length <= MAX_SHARED_MESSAGES && now() >= this.#aloneUntil) this.#calls.add(call);
+    const calls = call.receive ? this.#calls : this.#background;
+    if (shares && call.acks.length <= MAX_SHARED_MESSAGES && now() >= this.#aloneUntil) calls.add(call);
     else void this.#send([call]);
   }
 
@@ -105,6 +110,7 @@ export class SharedAcks {
     if (pops) this.buffer.estimate.noteResponse(offered, now() - (calls[0] as Completion).began);
     if (prefetch) this.buffer.receive(prefetch, leases.slice(free.length));
     this.#calls.maxCalls = completionsPerRequest(concurrency + this.buffer.estimate.wanted());
+    this.#background.maxCalls = this.#calls.maxCalls;
   }
 
   /** Repeats an ack whose connection may be silent. If the first response still comes, its lease is used or released. */
