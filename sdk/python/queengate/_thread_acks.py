@@ -17,12 +17,12 @@ SentAck = Callable[[], Awaitable[AckResult]]
 
 
 def _may_leave(job: Lease) -> bool:
-    """An interrupted job stops all prefetching until its worker sees it end."""
+    """Whether a thread may go on by itself. Prefetching is off until the loop sees the end of an interrupted job."""
     return len(job.messages) == 1 and now() < job.upkeep_at and not was_interrupted(job)
 
 
 class ThreadAcks:
-    """A finished job needs no worker if its ack succeeds before its lease needs upkeep. Otherwise `adopt` starts one for it."""
+    """Acknowledges the jobs that threads have finished. If an ack fails or is slow, `adopt` starts a worker for the job."""
 
     def __init__(self, sub: Subscription, buffer: PrefetchBuffer, acks: SharedAcks,
                  adopt: Callable[[Lease, SentAck], None]) -> None:
