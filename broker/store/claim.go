@@ -14,7 +14,10 @@ import (
 
 var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name, after, through, attempt, until, visible_at,
   last_offset, base_offset, end_offset, created_at, blob, skipped, history, exhausted, failures, failed_offset
-FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18)
+FROM queen.claim_bundle(
+	p_group => $1, p_worker => $2, p_budget => $3, p_bytes => $4, p_partitions => $5, p_auto => $6, p_conflate => $7, p_wish => $8,
+	p_candidate => $9, p_lease_ms => $10, p_delay_ms => $11, p_window_ms => $12, p_window_full => $13, p_relaxed => $14, p_queue => $15,
+	p_memory => $16, p_max_deliveries => $17, p_queue_uid => $18)
 WHERE queen.check_claim_deadline($19)`, true)
 
 // Columns of queen.claim_bundle.

@@ -18,7 +18,10 @@ import (
 
 var claimSpansCall = hotStatement("claim spans", `SELECT candidate, state, uid, name, last_offset, until, amount, max_batch, leased,
   after, through, attempt, exhausted, base_offset, end_offset, created_at, blob, completed, failures, on_hold
-FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, nullif($14::bigint, 0)::text, $15, $16, $17, $18, $19)
+FROM queen.claim_spans(
+	p_pop => $1, p_candidate => $2, p_queue => $3, p_group => $4, p_worker => $5, p_lease_ms => $6, p_budget => $7, p_bytes => $8,
+	p_memory => $9, p_auto => $10, p_window_full => $11, p_cached => $12, p_relaxed => $13, p_lock_timeout => nullif($14::bigint, 0)::text,
+	p_queue_uid => $15, p_first => $16, p_last => $17, p_done => $18, p_done_at => $19)
 WHERE queen.check_claim_deadline($20)`, true)
 
 // Columns of queen.claim_spans.

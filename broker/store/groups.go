@@ -16,7 +16,9 @@ const maxAbsentRegistrations = 10_000
 
 var (
 	sqlRegister = statement(`SELECT existing, coalesce(outcome, ''), coalesce(conflating, false)
-FROM queen.register_group_within($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+FROM queen.register_group_within(
+	p_max => $1, p_tenant => $2, p_group => $3, p_queue => $4, p_mode => $5, p_from => $6, p_conflation => $7, p_limit => $8,
+	p_whole => $9)`)
 	seedCall    = hotStatement(seedOp, `SELECT queen.seed_cursors($1, $2)`, true)
 	sqlSeedNext = statement(`SELECT queen.seed_registered($1, $2, $3, $4)`)
 

@@ -102,8 +102,10 @@ type Minute struct {
 }
 
 var (
-	writeMinute = statement(`SELECT queen.write_history($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`)
-	purge       = statement(`SELECT queen.purge_history(clock_timestamp() - $1::bigint * interval '1 second', $2)`)
+	writeMinute = statement(`SELECT queen.write_history(
+		p_broker => $1, p_hostname => $2, p_port => $3, p_started => $4, p_bucket => $5, p_tenant => $6, p_queue => $7, p_counts => $8,
+		p_parked => $9, p_requests => $10, p_messages => $11, p_db_errors => $12, p_process => $13)`)
+	purge = statement(`SELECT queen.purge_history(clock_timestamp() - $1::bigint * interval '1 second', $2)`)
 )
 
 // WriteMinute stores a minute in one statement and one commit. A minute that is stored already stays as it is, so a

@@ -16,7 +16,10 @@ var (
 	listJobs = statement(`SELECT q.name, p.name, m.consumer_group, m.at, p.id, p.uid,
     g.base_offset, g.end_offset, g.created_at, g.raw_bytes, d.*,
     EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = m.consumer_group OFFSET 0)
-FROM (SELECT * FROM queen.list_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14) WITH ORDINALITY ORDER BY ordinality OFFSET $15) m
+FROM (SELECT * FROM queen.list_jobs(
+	p_tenant => $1, p_state => $2, p_queue => $3, p_partition => $4, p_group => $5, p_namespace => $6, p_task => $7, p_from => $8,
+	p_before => $9, a_queue => $10, a_partition => $11, a_group => $12, a_offset => $13,
+	p_limit => $14) WITH ORDINALITY ORDER BY ordinality OFFSET $15) m
 CROSS JOIN LATERAL queen.partition_row(m.partition_id) p CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
 JOIN LATERAL (
     SELECT * FROM queen.log_segments g WHERE g.partition_id = p.id AND g.base_offset <= m.at ORDER BY g.base_offset DESC LIMIT 1
@@ -67,7 +70,9 @@ func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]str
 }
 
 var (
-	delayedJobs      = statement(`SELECT * FROM queen.delayed_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
+	delayedJobs = statement(`SELECT * FROM queen.delayed_jobs(
+		p_tenant => $1, p_queue => $2, p_partition => $3, p_after_queue => $4, p_after_time => $5, p_after_arrival => $6, p_after_key => $7,
+		p_limit => $8, p_bytes => $9, p_payloads => $10)`)
 	countDelayedJobs = statement(`SELECT queen.count_delayed_jobs($1, $2, $3, $4)`)
 	jobWaits         = statement(`SELECT * FROM queen.delivery_waits($1, $2, $3) WHERE queen.owns_queue($4, $1)`)
 )

@@ -58,7 +58,9 @@ ORDER BY 1, 2`)
 	commitKafkaOffsets = statement(`SELECT code, existing, in_range, rewound,
     ARRAY(SELECT queen.records_before(w.uid, $2, w.next) FROM unnest($7::uuid[], offsets) AS w (uid, next))
 FROM queen.surviving_offsets(array_fill($1::uuid, ARRAY[coalesce(cardinality($7::uuid[]), 0)]), $7, $10, $8) AS offsets,
-     queen.commit_kafka_offsets($1, $2, $3, $4, $5, $6, $7, offsets, $9)`)
+     queen.commit_kafka_offsets(
+         p_tenant => $1, p_group => $2, p_member => $3, p_instance => $4, p_generation => $5, p_max => $6, p_partitions => $7,
+         p_offsets => offsets, p_metadata => $9)`)
 	advanceKafkaOffsets = hotStatement("advance Kafka offsets", `SELECT n, queen.records_before(($6::uuid[])[n], ($2::text[])[n], offsets[n])
 FROM queen.surviving_offsets($1, $6, $9, $7) AS offsets, queen.advance_kafka_offsets($1, $2, $3, $4, $5, $6, offsets, $8) AS n`, true)
 	deleteKafkaOffsets = statement(`SELECT queen.delete_kafka_offsets($1, $2, $3, $4)`)

@@ -11,7 +11,9 @@ import (
 )
 
 var applyKV = hotStatement("kv apply", `SELECT ordinal, counter, version, created_at, updated_at, expires_at
-FROM queen.kv_apply($1, $2, $3, $4, $5, $6, $7, $8, $9)`, true)
+FROM queen.kv_apply(
+	p_tenant => $1, p_locks => $2, p_namespaces => $3, p_keys => $4, p_values => $5, p_deltas => $6, p_ttls => $7, p_growth => $8,
+	p_limits => $9)`, true)
 
 const (
 	// maxDeltaBits keeps the sum of a delta and an 18-digit counter within a bigint.

@@ -16,9 +16,11 @@ import (
 )
 
 var (
-	lockKV       = statement(`SELECT locked_at, closed, used_keys, used_bytes, versions, sealing FROM queen.kv_begin($1, $2, $3)`)
-	readKV       = statement(`SELECT ordinal, size, value, version, created_at, updated_at, expires_at FROM queen.kv_read($1, $2, $3, $4)`)
-	writeKV      = statement(`SELECT queen.kv_write($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+	lockKV  = statement(`SELECT locked_at, closed, used_keys, used_bytes, versions, sealing FROM queen.kv_begin($1, $2, $3)`)
+	readKV  = statement(`SELECT ordinal, size, value, version, created_at, updated_at, expires_at FROM queen.kv_read($1, $2, $3, $4)`)
+	writeKV = statement(`SELECT queen.kv_write(
+		p_tenant => $1, p_now => $2, p_namespaces => $3, p_keys => $4, p_values => $5, p_sizes => $6, p_versions => $7, p_created => $8,
+		p_expires => $9)`)
 	accountKV    = statement(`SELECT queen.kv_account($1, $2, $3, $4, $5)`)
 	markKVSealed = statement(`UPDATE queen.tenants SET kv_sealed = true WHERE tenant_id = $1`)
 )

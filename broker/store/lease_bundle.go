@@ -18,7 +18,9 @@ var (
 FROM queen.find_leases($1, $2, $3, $4, $5)`, false)
 
 	renewLeasesCall = hotStatement("renew leases", `SELECT ordinal, until, busy, late
-FROM queen.renew_leases($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
+FROM queen.renew_leases(
+	p_tenant => $1, p_lease => $2, p_partition => $3, p_group => $4, p_first => $5, p_last => $6, p_due => $7, p_expiries => $8,
+	p_seconds => $9, p_wait_for => $10)`, true)
 
 	// OFFSET 0 keeps the planner from reading the cursors of the whole cell.
 	sqlSearchLeases = statement(`SELECT k.worker_id, k.partition_id, k.consumer_group

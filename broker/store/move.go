@@ -14,12 +14,18 @@ import (
 
 var (
 	moveLetters = statement(`SELECT outcome, frame, at_offset, last_offset, created_at
-FROM queen.replay_letters($1, $2, $3, $4, $5, (queen.owned_partitions($1, ARRAY[$6::bigint], ARRAY[$13::uuid]))[1],
-    $7, $8, $9, $10, $11, $12, $14, $15)`)
+FROM queen.replay_letters(
+	p_tenant => $1, p_redrive => $2, p_fence => $3, p_lease_ms => $4, p_ids => $5,
+	p_partition => (queen.owned_partitions($1, ARRAY[$6::bigint], ARRAY[$13::uuid]))[1], p_raw_bytes => $7, p_verified => $8,
+	p_window => $9, p_blob => $10, p_hashes => $11, p_sealed => $12, p_twins => $14, p_twin_of => $15)`)
 	deadLetterHead = statement(`SELECT outcome, partition_id, queue, head, committed, last_offset, until
-FROM queen.dead_letter_head($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
+FROM queen.dead_letter_head(
+	p_tenant => $1, p_partition => $2, p_group => $3, p_offset => $4, p_id => $5, p_message => $6, p_txn => $7, p_payload => $8,
+	p_error => $9, p_created => $10)`)
 	forceDeadLetterHead = statement(`SELECT outcome, partition_id, queue, head, committed, last_offset, until
-FROM queen.force_dead_letter_head($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
+FROM queen.force_dead_letter_head(
+	p_tenant => $1, p_partition => $2, p_group => $3, p_offset => $4, p_id => $5, p_message => $6, p_txn => $7, p_payload => $8,
+	p_error => $9, p_created => $10)`)
 )
 
 // LetterPrefix begins the transaction id under which a letter returns to the log; the letter's id follows. A replay

@@ -19,9 +19,14 @@ const pushColumns = `SELECT ordinal, status, frame, at_offset, last_offset, crea
 `
 
 var (
-	pushBundle      = hotStatement("push", pushColumns+`FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`, true)
+	pushBundle = hotStatement("push", pushColumns+`FROM queen.push_bundle(
+		p_wait => $1, p_partitions => $2, p_counts => $3, p_raw_bytes => $4, p_verified => $5, p_windows => $6, p_tenants => $7,
+		p_blobs => $8, p_hashes => $9, p_sealed => $10, p_uids => $11)`, true)
 	pushKafkaBundle = hotStatement("push with Kafka producers",
-		pushColumns+`FROM queen.push_kafka_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)`, true)
+		pushColumns+`FROM queen.push_kafka_bundle(
+			p_wait => $1, p_partitions => $2, p_counts => $3, p_raw_bytes => $4, p_verified => $5, p_windows => $6, p_tenants => $7,
+			p_blobs => $8, p_hashes => $9, p_sealed => $10, p_uids => $11, k_ordinals => $12, k_producers => $13, k_epochs => $14,
+			k_next => $15)`, true)
 )
 
 // PushBundle stores many segments in one statement and one commit. Verdicts are in input order; each segment stands

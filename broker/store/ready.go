@@ -15,7 +15,9 @@ import (
 
 var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
   base_offset, end_offset, created_at, blob
-FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) WHERE (SELECT queen.before_deadline($12))`, true)
+FROM queen.claim_ready(
+	p_group => $1, p_worker => $2, p_lease_ms => $3, p_budget => $4, p_bytes => $5, p_candidate => $6, p_relaxed => $7, p_queue => $8,
+	p_cached => $9, p_pop => $10, p_queue_uid => $11) WHERE (SELECT queen.before_deadline($12))`, true)
 
 // Columns of queen.claim_ready.
 const (

@@ -21,7 +21,9 @@ const maxScopeRegistrations = 10_000
 
 var (
 	sqlRegisterScope = statement(`SELECT existing, coalesce(outcome, ''), coalesce(conflating, false)
-FROM queen.register_scope_within($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
+FROM queen.register_scope_within(
+	p_max => $1, p_tenant => $2, p_group => $3, p_namespace => $4, p_task => $5, p_mode => $6, p_from => $7, p_conflation => $8,
+	p_limit => $9, p_whole => $10)`)
 	sqlScopeQueues = statement(`SELECT scope, queue_id, queue FROM queen.scope_queues($1, $2, $3)`)
 )
 

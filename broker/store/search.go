@@ -20,7 +20,9 @@ const (
 
 // No lock. Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_segments_pkey, log_dlq_tenant.
 var (
-	searchSegments = statement(`SELECT * FROM queen.search_segments($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)`)
+	searchSegments = statement(`SELECT * FROM queen.search_segments(
+		p_tenant => $1, p_queue => $2, p_partition => $3, p_from => $4, p_before => $5, p_hash => $6, p_at_queue => $7,
+		p_at_partition => $8, p_at_offset => $9, p_steps => $10, p_bytes => $11, p_messages => $12)`)
 
 	searchSize = statement(`SELECT coalesce(sum(
         CASE WHEN p.last_created_at >= $5 THEN queen.offset_before(p.id, $5) ELSE p.last_offset END

@@ -18,10 +18,15 @@ import (
 
 var (
 	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
-FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14)`)
+FROM queen.apply_timers(
+	p_tenant => $1, p_max => $2, p_producer => $3, p_queues => $4, p_keys => $5, p_partitions => queen.owned_partitions($1, $6, $13),
+	p_delays => $7, p_txns => $8, p_ids => $9, p_payloads => $10, p_raw_bytes => $11, p_sealed => $12, p_times => $14)`)
 	// The condition names no column, so PostgreSQL checks it before it calls the routine.
 	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging
-FROM queen.apply_delayed($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17, $18, $19)
+FROM queen.apply_delayed(
+	p_tenant => $1, p_max => $2, p_producer => $3, p_queues => $4, p_keys => $5, p_partitions => queen.owned_partitions($1, $6, $13),
+	p_delays => $7, p_txns => $8, p_ids => $9, p_payloads => $10, p_raw_bytes => $11, p_sealed => $12, p_times => $14, p_hashes => $15,
+	p_verified => $16, p_windows => $17, p_until => $18, p_replace => $19)
 WHERE NOT ($20 AND queen.needs_long_search($6, $15, $18, $16, $17))`)
 	// createTimerCall has one operation. It follows lockTimers, because its condition uses the statement's snapshot.
 	createTimerCall = statement(applyTimersCall + `

@@ -17,7 +17,9 @@ var (
 	nextTimers = statement(`SELECT shards, wait FROM queen.next_timers(coalesce($1::bigint[], '{}'), $2)`)
 	dueTimers  = statement(`SELECT address, tenant_id, queue, queue_id, partition_id, encrypted, message_id, txn, producer_sub, payload, raw_bytes, deliver_at
 FROM queen.due_timers($1, coalesce($2::bigint[], '{}'), $3, $4)`)
-	fireTimers = statement(`SELECT ordinal, status, last_offset, created_at FROM queen.fire_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`)
+	fireTimers = statement(`SELECT ordinal, status, last_offset, created_at FROM queen.fire_timers(
+		p_wait => $1, p_partitions => $2, p_counts => $3, p_raw_bytes => $4, p_tenants => $5, p_blobs => $6, p_hashes => $7, p_sealed => $8,
+		t_segments => $9, t_rows => $10, t_ids => $11)`)
 )
 
 // TimerBatch is due timers of one partition, earliest first.

@@ -17,7 +17,9 @@ var (
 	lockJobIDs = statement(`SELECT FROM queen.lock_job_ids($1, $2, queen.owned_partitions($1, $3))`)
 	// Without duplicates, idHolders returns one row with the ordinal 0.
 	idHolders = statement(`WITH owned AS MATERIALIZED (SELECT queen.owned_partitions($1, $3, $4) AS ids),
-h AS MATERIALIZED (SELECT h.* FROM owned, queen.id_holders($1, $2, ids, $5, $6, $7, $8, $9, $10) h)
+h AS MATERIALIZED (SELECT h.* FROM owned, queen.id_holders(
+	p_tenant => $1, p_timers => $2, p_partitions => ids, p_queues => $5, p_keys => $6, p_hashes => $7, p_until => $8, p_verified => $9,
+	p_windows => $10) h)
 SELECT coalesce(ordinal, 0), coalesce(at_offset, 0), coalesce(created_at, now()), cancelled IS TRUE, message_id, lagging
 FROM owned, queen.lagging_group(ids, $8, ARRAY(SELECT ordinal FROM h), ARRAY(SELECT at_offset FROM h)) LEFT JOIN h ON true ORDER BY 1`)
 )

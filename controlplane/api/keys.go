@@ -85,7 +85,9 @@ func createKey(c *call, in wire.APIKeyCreate) (wire.APIKey, error) {
 		}
 	}
 	return mintKey(c, func(hash []byte, publicID string) error {
-		id, err := value[uuid.UUID](c, "", "SELECT queengate.issue_api_key($1, $2, $3, $4, $5, $6, $7, $8, $9)",
+		id, err := value[uuid.UUID](c, "", `SELECT queengate.issue_api_key(
+			p_cluster => $1, p_name => $2, p_hash => $3, p_public_id => $4, p_scopes => $5, p_not_before => $6, p_expires_at => $7,
+			p_allowed_cidrs => $8, p_only => $9)`,
 			c.cluster, in.Name, hash, publicID, in.Scopes, in.NotBefore, in.ExpiresAt, networks, in.Only)
 		if err != nil {
 			return err

@@ -140,7 +140,9 @@ func (c *call) completeSignUp(in wire.SignUp) (wire.Me, error) {
 		method, passwordHash = methodPassword, &hash
 	}
 	a, err := value[*account](c.ctx, c.db, `SELECT CASE WHEN id IS NOT NULL THEN to_jsonb(queengate.account(id)) END
-		FROM queengate.complete_signup($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) id`,
+		FROM queengate.complete_signup(
+			p_token_hash => $1, p_slug => $2, p_name => $3, p_time_zone => $4, p_plan => $5, p_ready_cells => $6, p_password_hash => $7,
+			p_user => $8, p_require_payment => $9, p_terms_url => $10) id`,
 		Token(in.Token).Hash(), signUpSlug(in.Name), in.Name, in.TimeZone, in.Plan, c.opts.ReadyCells(c.ctx), passwordHash,
 		existing, c.opts.PaymentURL != "", c.opts.TermsURL)
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(e.Code, "22") {

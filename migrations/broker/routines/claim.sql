@@ -31,7 +31,7 @@
 -- that moved between the snapshot and the lock fails the re-check of `locked` and is left alone; the caller asks again.
 --
 -- Each stage keeps a row per candidate. One named with_X adds facts, and one named within_X cuts the range to a limit. The last three
--- lock the chosen cursors, admit suspects and write the leases.
+-- lock the chosen cursors, admit suspects and write the leases. claim_lookups.sql has their lookups.
 --
 -- The stages compute these offsets. In the example, a pop wants 10 messages of a queue with a delay. The cursor is at 14, and the
 -- segments are 10..19, 20..22 and 23..40, of which the last is not due yet.
@@ -51,8 +51,6 @@
 --
 -- Plans: every lookup is by key whatever the statistics say, so the plan is generic, and the ways by which a cached
 -- plan of an empty table could read a grown one whole are closed.
-DROP FUNCTION IF EXISTS queen.claim_bundle(text[], uuid[], bigint[], bigint[], bigint[], boolean[], boolean[], integer[], bigint[],
-    bigint[], bigint[], bigint[], boolean); -- without p_window_full
 CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],
@@ -80,82 +78,33 @@ BEGIN
     END IF;
     RETURN QUERY
     WITH candidates AS (
-        -- What the snapshot shows of each candidate. want is the first offset that can exist behind the cursor, and reach the last
-        -- that a batch may have. passed is NULL unless the group skips replays at the cursor, and then the last of them.
+        -- What the snapshot shows. passed is NULL unless the group skips replays at the cursor, and then the last of them.
         SELECT c.pos, c.pop, c.id, p_group[c.pop] AS grp, p_budget[c.pop] AS budget,
                p_conflate[c.pop] AS conflate, p.uid, p.name, p.last_offset, p.retained_bytes, p.sealed, k.committed, k.lease_expires_at,
-               k.version, k.retry_at, k.history, k.expired, k.exhausted_at, p.queue_id,
+               k.version, k.retry_at, k.history, k.expired, k.exhausted_at, p.queue_id, p.last_replay,
                CASE WHEN queen.is_suspect(k.expired) AND k.exhausted_at IS NULL AND NOT p.paused AND (k.retry_at > v_now) IS NOT TRUE
                     THEN queen.admit_suspect(p.queue_id, c.id, p_group[c.pop], k.expired, coalesce(k.lease_expires_at, v_now), NULL)
                END AS held_until,
                coalesce(k.want, p.log_start) AS want, nullif(k.want, greatest(k.committed + 1, p.log_start)) - 1 AS passed,
-               CASE WHEN (p.last_replay >= k.want) IS NOT TRUE THEN p.last_offset
-                    WHEN p_conflate[c.pop] THEN queen.nearest_job(c.id, p_group[c.pop], p.last_offset, p_backward => true)
-                    ELSE queen.before_skipped(c.id, p_group[c.pop], k.want, least(p.last_offset, k.want + p_budget[c.pop])) END AS reach,
-               p.last_replay,
-               CASE WHEN p_window_ms[c.pos] > 0
-                     AND (p_window_full[c.pos] <= 0
-                          OR p.last_offset - greatest(k.committed, p.log_start - 1) < p_window_full[c.pos])
-                    THEN p_window_ms[c.pos] * interval '1 ms' END AS gather,
+               queen.batch_reach(c.id, p_group[c.pop], k.want, p.last_offset, p.last_replay, p_budget[c.pop], p_conflate[c.pop]) AS reach,
+               queen.window_to_wait(p_window_ms[c.pos], p_window_full[c.pos], p.last_offset - greatest(k.committed, p.log_start - 1)) AS gather,
                CASE WHEN p_delay_ms[c.pos] > 0 THEN p_delay_ms[c.pos] * interval '1 ms' END AS delay,
-               CASE WHEN p.uid IS NULL THEN queen.state_missing()
-                    WHEN k.committed IS NULL THEN queen.state_unseeded()
-                    WHEN p.paused THEN queen.state_empty()
-                    WHEN k.lease_expires_at > v_now THEN queen.state_leased()
-                    WHEN p.last_offset <= k.committed THEN queen.state_empty()
-                    ELSE queen.state_chosen() END AS state -- so far; within_memory has the final choice
+               queen.candidate_state(p.uid IS NOT NULL, p.paused, p.last_offset, k.committed, k.lease_expires_at > v_now) AS state
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(pop, id, pos)
-          LEFT JOIN LATERAL (
-                -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
-                SELECT p.id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed, p.queue_id, p.last_replay,
-                       EXISTS (SELECT FROM queen.paused_groups z
-                                WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.pop] OFFSET 0) AS paused
-                  FROM queen.log_partitions p
-                 WHERE p.id = c.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
-                   AND (p_queue_uid[c.pos] IS NULL OR p_queue_uid[c.pos] = coalesce(p.queue_uid, queen.queue_uid(p.queue_id)))
-                   AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id) LIMIT 1) p ON true
-          LEFT JOIN LATERAL (
-                SELECT k.*, e.expired,
-                       CASE WHEN p_max_deliveries[c.pos] BETWEEN 1 AND e.expired AND k.alone_at IS NOT NULL
-                             AND queen.caused_expiry(p.queue_id, c.id, p_group[c.pop], k.worker_id, least(k.lease_acquired_at, k.lease_expires_at))
-                            THEN k.alone_at END AS exhausted_at
-                  FROM (SELECT k.committed, k.xmin AS version, k.retry_at, k.worker_id, k.lease_acquired_at,
-                               CASE WHEN p.last_replay > k.committed
-                                    THEN queen.nearest_job(p.id, k.consumer_group, greatest(k.committed + 1, p.log_start))
-                                    ELSE greatest(k.committed + 1, p.log_start) END AS want,
-                               CASE WHEN k.handed_to IS NULL THEN k.lease_expires_at ELSE v_now + interval '1 s' END AS lease_expires_at,
-                               CASE WHEN k.lease_alone THEN k.batch_end END AS alone_at,
-                               CASE WHEN greatest(k.delivered_to, k.earlier_deliveries[1]) > k.committed
-                                     AND (k.lease_expires_at > v_now) IS NOT TRUE
-                                    THEN queen.past_deliveries(k.earlier_deliveries, k.delivered_to, k.batch_end IS NOT NULL, k.committed)
-                               END AS history
-                          FROM queen.log_consumers k
-                         WHERE k.partition_id = p.id AND k.consumer_group = p_group[c.pop] LIMIT 1) k
-                 CROSS JOIN LATERAL (
-                        SELECT CASE WHEN k.history IS NOT NULL AND NOT p_auto[c.pop] THEN queen.expiries_against(p.queue_id, k.history,
-                                    CASE WHEN NOT p_conflate[c.pop] THEN k.want WHEN p.last_replay > k.committed
-                                         THEN queen.nearest_job(p.id, p_group[c.pop], p.last_offset, p_backward => true) ELSE p.last_offset END,
-                                    p_max_deliveries[c.pos]) END AS expired) e
-                 LIMIT 1) k ON true
+          LEFT JOIN LATERAL queen.partition_to_claim(c.id, p_group[c.pop], p_queue[c.pos], p_queue_uid[c.pos]) p ON true
+          LEFT JOIN LATERAL queen.cursor_to_claim(
+                p_partition => p.id, p_group => p_group[c.pop], p_queue => p.queue_id, p_log_start => p.log_start,
+                p_last_offset => p.last_offset, p_last_replay => p.last_replay, p_auto => p_auto[c.pop],
+                p_conflate => p_conflate[c.pop], p_max_deliveries => p_max_deliveries[c.pos], p_now => v_now) k ON true
     ), with_first_segment AS (
-        -- The segment to begin with: the greatest base at or below want if it reaches want, else the next one, which
-        -- steps over what retention removed. The test of its reach stays outside the LIMIT: inside, a miss would walk
-        -- the dead head of the partition.
+        -- The segment that has want, or else the next one, which steps over what retention removed.
         SELECT s.*, coalesce(h.base_offset, f.base_offset) AS head,
                CASE WHEN h.base_offset IS NULL THEN f.base_offset ELSE s.want END AS start,
                coalesce(h.end_offset, f.end_offset) AS head_end,
                coalesce(h.created_at, f.created_at) AS head_at
           FROM candidates s
-          LEFT JOIN LATERAL (
-                SELECT * FROM (
-                    SELECT g.base_offset, g.end_offset, g.created_at FROM queen.log_segments g
-                     WHERE s.state = queen.state_chosen() AND g.partition_id = s.id AND g.base_offset <= s.want
-                     ORDER BY g.base_offset DESC LIMIT 1) g
-                 WHERE g.end_offset >= s.want) h ON true
-          LEFT JOIN LATERAL (
-                SELECT g.base_offset, g.end_offset, g.created_at FROM queen.log_segments g
-                 WHERE s.state = queen.state_chosen() AND h.base_offset IS NULL AND g.partition_id = s.id AND g.base_offset > s.want
-                 ORDER BY g.base_offset LIMIT 1) f ON true
+          LEFT JOIN LATERAL queen.segment_with(s.id, s.want, p_needed => s.state = queen.state_chosen()) h ON true
+          LEFT JOIN LATERAL queen.segment_after(s.id, s.want, p_needed => s.state = queen.state_chosen() AND h.base_offset IS NULL) f ON true
     ), with_gates AS (
         -- A window gathers for so long from the oldest message that waits: counted from the newest one, a partition that
         -- is written without pause would never deliver. One in which enough has gathered has none.
@@ -187,12 +136,8 @@ BEGIN
                              r.id, r.grp, queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond'), p_backward => true)
                          ELSE queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond') END AS tail
           FROM with_earlier_counts r
-          LEFT JOIN LATERAL (
-                SELECT max(g.end_offset) AS due_end FROM queen.log_segments g
-                 WHERE r.delay IS NOT NULL AND NOT r.conflate AND r.open AND r.sure_before < r.budget
-                   AND g.partition_id = r.id AND g.base_offset >= r.head
-                   AND g.base_offset < r.start + r.budget - r.sure_before
-                   AND g.created_at + r.delay <= v_now) d ON true
+          LEFT JOIN LATERAL queen.last_due_offset(r.id, r.head, r.start + r.budget - r.sure_before, r.delay, v_now,
+                p_needed => r.delay IS NOT NULL AND NOT r.conflate AND r.open AND r.sure_before < r.budget) d ON true
     ), within_batch AS (
         SELECT c.*, CASE WHEN c.conflate THEN c.tail ELSE least(c.tail, c.start + c.budget - c.taken_before - 1)::bigint END AS through,
                c.open AND c.taken_before < c.budget AND c.isolated_before = 0 AND (c.open_before = 0 OR NOT c.isolated)
@@ -212,20 +157,14 @@ BEGIN
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first,
                CASE WHEN c.conflate AND c.in_batch THEN (
                     SELECT g.base_offset FROM queen.log_segments g
-                     WHERE g.partition_id = c.id AND g.base_offset <= c.through
-                     ORDER BY g.base_offset DESC LIMIT 1)
+                     WHERE g.partition_id = c.id AND g.base_offset <= c.through ORDER BY g.base_offset DESC LIMIT 1)
                     ELSE c.head END AS first_base
           FROM within_batch c
         WINDOW same_pop AS (PARTITION BY c.pop)
     ), with_bytes AS (
-        -- A part of a segment weighs its share of it.
         SELECT s.*, b.bytes
           FROM with_size_estimate s
-          LEFT JOIN LATERAL (
-                SELECT sum(g.raw_bytes * (least(g.end_offset, s.through) - greatest(g.base_offset, s.first) + 1)
-                           / (g.end_offset - g.base_offset + 1)) AS bytes
-                  FROM queen.log_segments g
-                 WHERE s.heavy AND g.partition_id = s.id AND g.base_offset >= s.first_base AND g.base_offset <= s.through) b ON true
+          LEFT JOIN LATERAL (SELECT sum(g.bytes) AS bytes FROM queen.segment_parts(s.id, s.first_base, s.first, s.through) g WHERE s.heavy) b ON true
     ), with_bytes_left AS (
         SELECT w.*, p_bytes[w.pop] - coalesce(sum(w.bytes) OVER earlier, 0) AS room,
                w.heavy AND coalesce(sum(w.bytes) OVER earlier, 0) = 0 AS begins_pop
@@ -240,28 +179,12 @@ BEGIN
                r.in_batch AND NOT r.seed_first
                    AND (NOT r.heavy OR r.bytes <= r.room OR r.begins_pop OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
           FROM with_bytes_left r
-          LEFT JOIN LATERAL (
-                SELECT max(g.low + g.n - 1)::bigint AS reach
-                  FROM (SELECT g.low,
-                               CASE WHEN g.bytes <= g.room THEN g.high - g.low + 1
-                                    ELSE greatest(floor(g.room * (g.high - g.low + 1) / greatest(g.bytes, 1)),
-                                                  CASE WHEN r.begins_pop AND g.low = r.first THEN 1 ELSE 0 END) END AS n
-                          FROM (SELECT g.low, g.high, g.bytes, r.room - coalesce(sum(g.bytes) OVER (
-                                           ORDER BY g.low ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS room
-                                  FROM (SELECT greatest(g.base_offset, r.first) AS low, least(g.end_offset, r.through) AS high,
-                                               g.raw_bytes * (least(g.end_offset, r.through) - greatest(g.base_offset, r.first) + 1)
-                                               / (g.end_offset - g.base_offset + 1) AS bytes
-                                          FROM queen.log_segments g
-                                         WHERE r.heavy AND r.bytes > r.room AND (r.room > 0 OR r.begins_pop)
-                                           AND g.partition_id = r.id AND g.base_offset >= r.first_base AND g.base_offset <= r.through) g
-                               ) g
-                       ) g
-                 WHERE g.n > 0) f ON true
+          LEFT JOIN LATERAL queen.last_within_bytes(r.id, r.first_base, r.first, r.through, r.room, r.begins_pop,
+                p_needed => r.heavy AND r.bytes > r.room AND (r.room > 0 OR r.begins_pop)) f ON true
     ), within_memory AS MATERIALIZED (
         SELECT t.*, t.wanted AND (t.memory > p_memory[t.pop]) IS NOT TRUE AS chosen
           FROM (SELECT t.*, sum(CASE WHEN t.wanted AND t.may_overflow THEN (
-                            SELECT sum(g.raw_bytes) FROM queen.log_segments g
-                             WHERE g.partition_id = t.id AND g.base_offset >= t.first_base AND g.base_offset <= t.through) END)
+                            SELECT sum(g.raw_bytes) FROM queen.segment_parts(t.id, t.first_base, t.first, t.through) g) END)
                             OVER (PARTITION BY t.pop)::bigint AS memory,
                        count(*) FILTER (WHERE t.wanted) OVER (PARTITION BY t.pop) AS partitions
                   FROM within_bytes t) t
@@ -289,8 +212,7 @@ BEGIN
            SET committed = CASE WHEN l.emptied THEN l.last_offset WHEN l.auto THEN l.through ELSE coalesce(l.passed, k.committed) END,
                batch_end = CASE WHEN l.emptied OR l.auto THEN NULL ELSE l.through END,
                worker_id = CASE WHEN l.emptied OR l.auto THEN NULL ELSE p_worker[l.pop] END,
-               lease_expires_at = CASE WHEN l.emptied OR l.auto THEN NULL
-                                       ELSE v_now + p_lease_ms[l.pos] * interval '1 ms' END,
+               lease_expires_at = CASE WHEN l.emptied OR l.auto THEN NULL ELSE v_now + p_lease_ms[l.pos] * interval '1 ms' END,
                lease_acquired_at = CASE WHEN l.emptied OR l.auto THEN NULL ELSE v_now END,
                lease_conflated = l.conflate AND NOT l.emptied,
                batch_retry_count = CASE WHEN l.emptied OR l.auto THEN 0 ELSE k.batch_retry_count END,

@@ -74,8 +74,10 @@ BEGIN
 
     FOR r IN
         SELECT b.status, b.frame, b.at_offset, b.last_offset, b.created_at
-        FROM queen.push_bundle(true, ARRAY[p_partition], ARRAY[v_count], ARRAY[p_raw_bytes], ARRAY[p_verified],
-                               ARRAY[p_window], ARRAY[p_tenant], ARRAY[p_blob], ARRAY[p_hashes], ARRAY[p_sealed], NULL) b
+        FROM queen.push_bundle(
+            p_wait => true, p_partitions => ARRAY[p_partition], p_counts => ARRAY[v_count], p_raw_bytes => ARRAY[p_raw_bytes],
+            p_verified => ARRAY[p_verified], p_windows => ARRAY[p_window], p_tenants => ARRAY[p_tenant], p_blobs => ARRAY[p_blob],
+            p_hashes => ARRAY[p_hashes], p_sealed => ARRAY[p_sealed], p_uids => NULL) b
     LOOP
         CASE r.status
             WHEN 0 THEN
@@ -193,7 +195,9 @@ BEGIN
        AND k.lease_expires_at IS NOT NULL AND p_offset = greatest(k.committed + 1, p.log_start);
     v_leased := FOUND OR queen.expire_span(p_tenant, p_partition, p_group, p_offset);
     SELECT * INTO outcome, partition_id, queue, head, committed, last_offset, until
-      FROM queen.dead_letter_head(p_tenant, p_partition, p_group, p_offset, p_id, p_message, p_txn, p_payload, p_error, p_created);
+      FROM queen.dead_letter_head(
+          p_tenant => p_tenant, p_partition => p_partition, p_group => p_group, p_offset => p_offset, p_id => p_id, p_message => p_message,
+          p_txn => p_txn, p_payload => p_payload, p_error => p_error, p_created => p_created);
     IF v_leased THEN
         PERFORM queen.mark_move(p_tenant, queue, p_group); -- brokers would otherwise wait for the lease to expire
     END IF;

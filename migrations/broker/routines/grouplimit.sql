@@ -76,7 +76,9 @@ BEGIN
     END IF;
     IF existing IS NULL THEN
         SELECT * INTO outcome, conflating
-          FROM queen.register_scope(p_tenant, p_group, p_namespace, p_task, p_mode, p_from, p_conflation, p_limit, p_whole);
+          FROM queen.register_scope(
+              p_tenant => p_tenant, p_group => p_group, p_namespace => p_namespace, p_task => p_task, p_mode => p_mode, p_from => p_from,
+              p_conflation => p_conflation, p_limit => p_limit, p_whole => p_whole);
     END IF;
     IF outcome = 'full' THEN
         RAISE SQLSTATE 'QGUND';

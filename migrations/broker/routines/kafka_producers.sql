@@ -52,7 +52,10 @@ BEGIN
 
     RETURN QUERY
     WITH pushed AS MATERIALIZED (
-        SELECT * FROM queen.push_bundle(p_wait, v_offered, p_counts, p_raw_bytes, p_verified, p_windows, p_tenants, p_blobs, p_hashes, p_sealed, p_uids)
+        SELECT * FROM queen.push_bundle(
+            p_wait => p_wait, p_partitions => v_offered, p_counts => p_counts, p_raw_bytes => p_raw_bytes, p_verified => p_verified,
+            p_windows => p_windows, p_tenants => p_tenants, p_blobs => p_blobs, p_hashes => p_hashes, p_sealed => p_sealed,
+            p_uids => p_uids)
     ), advanced AS (
         INSERT INTO queen.kafka_producers AS k (partition_id, producer_id, tenant_id, written_at, next_sequence, epoch)
         SELECT p_partitions[b.ordinal], b.producer, p_tenants[b.ordinal], now(), b.next, b.epoch

@@ -36,8 +36,11 @@ CREATE OR REPLACE FUNCTION queen.push_delayed(
 LANGUAGE plpgsql AS $$
 BEGIN
     SELECT * INTO refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times, of_cancelled, lagging
-      FROM queen.apply_delayed(p_tenant, p_max, p_producer, p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads,
-           p_raw_bytes, p_sealed, p_times, p_hashes, p_verified, p_windows, p_until, p_replace);
+      FROM queen.apply_delayed(
+          p_tenant => p_tenant, p_max => p_max, p_producer => p_producer, p_queues => p_queues, p_keys => p_keys,
+          p_partitions => p_partitions, p_delays => p_delays, p_txns => p_txns, p_ids => p_ids, p_payloads => p_payloads,
+          p_raw_bytes => p_raw_bytes, p_sealed => p_sealed, p_times => p_times, p_hashes => p_hashes, p_verified => p_verified,
+          p_windows => p_windows, p_until => p_until, p_replace => p_replace);
 END $$;
 
 CREATE OR REPLACE FUNCTION queen.move_letters(
@@ -48,6 +51,7 @@ CREATE OR REPLACE FUNCTION queen.move_letters(
 LANGUAGE plpgsql AS $$
 BEGIN
     RETURN QUERY SELECT * FROM queen.replay_letters(
-        p_tenant, p_redrive, p_fence, p_lease_ms, p_ids, p_partition, p_raw_bytes, p_verified, p_window, p_blob, p_hashes, p_sealed,
-        NULL, NULL);
+        p_tenant => p_tenant, p_redrive => p_redrive, p_fence => p_fence, p_lease_ms => p_lease_ms, p_ids => p_ids,
+        p_partition => p_partition, p_raw_bytes => p_raw_bytes, p_verified => p_verified, p_window => p_window, p_blob => p_blob,
+        p_hashes => p_hashes, p_sealed => p_sealed, p_twins => NULL, p_twin_of => NULL);
 END $$;

@@ -1,4 +1,26 @@
--- The steps that queen.claim_spans needs only sometimes. They run with its planner settings, and k is the cursor that it has locked.
+-- The steps of queen.claim_spans, in its order. They run with its planner settings, and k is the cursor that it has locked.
+
+-- unordered_partition returns a partition with its queue's options, unless the queue is ordered or not the one that the caller expects.
+CREATE OR REPLACE FUNCTION queen.unordered_partition(p_partition bigint, p_group text, p_queue bigint, p_queue_uid uuid)
+RETURNS TABLE (uid uuid, name text, last_offset bigint, log_start bigint, last_replay bigint, sealed boolean, queue_id bigint,
+               max_deliveries integer, max_batch integer, max_leases integer, rate_limit text, delay integer, gather integer, paused boolean)
+LANGUAGE sql STABLE AS $$
+    SELECT p.uid, p.name, p.last_offset, p.log_start, p.last_replay, p.sealed, p.queue_id,
+           q.max_deliveries, greatest(q.max_batch, 1), nullif(q.max_leases, 0), q.rate_limit, q.delayed_processing, q.window_buffer,
+           EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group OFFSET 0)
+      FROM queen.partition_row(p_partition) p CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
+     WHERE q.unordered AND p_queue IN (0, p.queue_id) AND (q.uid = p_queue_uid) IS NOT FALSE
+$$;
+
+-- unclaimable_state says why a claim got no cursor that it can use. One that exists has an ordered lease, or another session's lock.
+CREATE OR REPLACE FUNCTION queen.unclaimable_state(p_found boolean, p_partition bigint, p_group text) RETURNS integer
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN CASE WHEN NOT p_found THEN queen.state_missing()
+                WHEN EXISTS (SELECT FROM queen.log_consumers c WHERE c.partition_id = p_partition AND c.consumer_group = p_group)
+                THEN queen.state_leased()
+                ELSE queen.state_unseeded() END;
+END $$;
 
 -- catch_up_cursor converts the cursor of a queue that has become unordered, and finishes the messages that retention has removed.
 CREATE OR REPLACE FUNCTION queen.catch_up_cursor(k queen.log_consumers, p_log_start bigint) RETURNS queen.log_consumers
@@ -91,15 +113,6 @@ BEGIN
     next_retry := k.next_retry;
 END $$;
 
--- count_due_spans counts up to 64 due spans, and returns the cursor's new next_retry.
-CREATE OR REPLACE FUNCTION queen.count_due_spans(p_partition bigint, p_group text, p_from timestamptz, p_now timestamptz)
-RETURNS TABLE (spans bigint, next_retry timestamptz)
-LANGUAGE sql STABLE AS $$
-    SELECT count(*) FILTER (WHERE x.due <= p_now), min(x.due)
-      FROM (SELECT x.due FROM queen.log_spans x
-             WHERE x.partition_id = p_partition AND x.consumer_group = p_group AND x.lease IS NULL AND x.due >= p_from ORDER BY x.due LIMIT 64) x
-$$;
-
 -- cut_span removes the messages up to p_through from a span without a lease, and returns their number.
 CREATE OR REPLACE FUNCTION queen.cut_span(s queen.log_spans, p_through bigint) RETURNS integer
 LANGUAGE plpgsql AS $$
@@ -129,3 +142,70 @@ LANGUAGE sql STABLE AS $$
                        AND (x.created_at > p_created) IS NOT TRUE) x) x
      WHERE x.room >= x.each
 $$;
+
+-- withdraw_suspect takes back the turn of a suspect that was admitted but not leased. Otherwise it would look acknowledged.
+CREATE OR REPLACE FUNCTION queen.withdraw_suspect(s queen.log_spans, p_queue bigint, p_lease uuid) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF queen.is_suspect(s.expiries) THEN
+        PERFORM queen.delete_suspect_rows(ARRAY(SELECT x.id FROM queen.suspect_records(p_queue, s.consumer_group) x WHERE x.lease = p_lease));
+    END IF;
+END $$;
+
+-- count_due_spans counts up to 64 due spans, and returns the cursor's new next_retry.
+CREATE OR REPLACE FUNCTION queen.count_due_spans(p_partition bigint, p_group text, p_from timestamptz, p_now timestamptz)
+RETURNS TABLE (spans bigint, next_retry timestamptz)
+LANGUAGE sql STABLE AS $$
+    SELECT count(*) FILTER (WHERE x.due <= p_now), min(x.due)
+      FROM (SELECT x.due FROM queen.log_spans x
+             WHERE x.partition_id = p_partition AND x.consumer_group = p_group AND x.lease IS NULL AND x.due >= p_from ORDER BY x.due LIMIT 64) x
+$$;
+
+-- finish_span_claim stores the new spans, and the cursor if it differs from p_before. It returns the columns of the row "remainder". An
+-- amount that is too high costs an empty claim, and one that is too low the wait for the next claim.
+--
+-- p is of queen.unordered_partition. p_new_at is when the next new message may be delivered, if that is later, and p_segment_end the end
+-- of the last segment that was read. p_held and p_other are of queen.next_due_span. p_rate is the queen.rate_window before the claim,
+-- of which p_quota deliveries are left. Both are NULL without a rate limit.
+CREATE OR REPLACE FUNCTION queen.finish_span_claim(
+    k queen.log_consumers, p_before queen.log_consumers, p record, p_new queen.log_spans[], p_now timestamptz, p_new_at timestamptz,
+    p_segment_end bigint, p_held timestamptz, p_other timestamptz, p_rate record, p_quota bigint,
+    OUT amount bigint, OUT leased boolean, OUT until timestamptz)
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_rate record;
+BEGIN
+    IF p_new IS NOT NULL THEN
+        INSERT INTO queen.log_spans SELECT * FROM unnest(p_new);
+    END IF;
+
+    amount := greatest(least(p.last_offset - k.handed_to, queen.max_unfinished() - k.unfinished), 0);
+    IF greatest(p.delay, p.gather) > 0 THEN
+        amount := CASE WHEN p_new_at IS NULL THEN least(amount, greatest(p_segment_end - k.handed_to, 1)) ELSE 0 END;
+    END IF;
+    IF p_other <= p_now THEN
+        amount := amount + 64::bigint * p.max_batch; -- the pops ran out before the search did
+    ELSIF k.next_retry <= p_now AND p_held IS NULL THEN
+        SELECT amount + d.spans * p.max_batch, d.next_retry INTO amount, k.next_retry
+          FROM queen.count_due_spans(k.partition_id, k.consumer_group, k.next_retry, p_now) d;
+    END IF;
+    amount := greatest(least(amount, (p.max_leases - k.leases)::bigint * p.max_batch), 0);
+    leased := k.leases > 0;
+    until := least(CASE WHEN leased THEN k.next_expiry END, CASE WHEN k.next_retry > p_now THEN k.next_retry END, p_new_at,
+                   p_held, CASE WHEN p_other > p_now THEN p_other END);
+
+    k.recent_deliveries := NULL;
+    IF p_quota IS NOT NULL THEN
+        v_rate := queen.rate_window(p.rate_limit, p_rate.recent, p_now, p_rate.allowed - p_quota);
+        k.recent_deliveries := v_rate.recent;
+        IF amount > p_quota THEN
+            amount := p_quota; leased := leased AND p_quota > 0; until := least(v_rate.renews, CASE WHEN p_quota > 0 THEN until END);
+        END IF;
+    END IF;
+    IF k.retry_at > p_now THEN -- an ack holds the partition
+        amount := 0; leased := false; until := k.retry_at;
+    END IF;
+    IF k IS DISTINCT FROM p_before THEN
+        PERFORM queen.store_span_cursor(k);
+    END IF;
+END $$;

@@ -92,7 +92,9 @@ CREATE OR REPLACE FUNCTION queengate.issue_api_key(
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT queengate.issue_api_key(p_cluster, p_name, p_hash, p_public_id, p_scopes, p_not_before, p_expires_at, p_allowed_cidrs, NULL)
+    SELECT queengate.issue_api_key(
+        p_cluster => p_cluster, p_name => p_name, p_hash => p_hash, p_public_id => p_public_id, p_scopes => p_scopes,
+        p_not_before => p_not_before, p_expires_at => p_expires_at, p_allowed_cidrs => p_allowed_cidrs, p_only => NULL)
 $$;
 
 -- api_key returns a key of that cluster that is not revoked, or raises: an id alone must not reach another cluster's key.
@@ -222,9 +224,10 @@ BEGIN
         SELECT k.id, k.expires_at, k.created_at, k.not_before FROM queengate.api_keys k JOIN chain ON k.rotated_from = chain.id)
     SELECT coalesce(p_expires_at, now() + (expires_at - greatest(created_at, not_before))) INTO v_expires FROM chain
     WHERE NOT EXISTS (SELECT FROM queengate.api_keys WHERE rotated_from = chain.id) ORDER BY created_at DESC LIMIT 1;
-    v_id := queengate.issue_api_key(p_cluster, v_old.name, p_hash, p_public_id,
-        v_old.scopes || ARRAY(SELECT jsonb_array_elements_text(v_old.restricted -> 'scopes')), NULL, v_expires, v_old.allowed_cidrs,
-        v_old.restricted -> 'only');
+    v_id := queengate.issue_api_key(
+        p_cluster => p_cluster, p_name => v_old.name, p_hash => p_hash, p_public_id => p_public_id,
+        p_scopes => v_old.scopes || ARRAY(SELECT jsonb_array_elements_text(v_old.restricted -> 'scopes')), p_not_before => NULL,
+        p_expires_at => v_expires, p_allowed_cidrs => v_old.allowed_cidrs, p_only => v_old.restricted -> 'only');
     UPDATE queengate.api_keys SET (rotated_from, limited_as, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_bytes_per_sec, bytes_burst)
         = (p_key, coalesce(v_old.limited_as, p_key), v_old.max_req_per_sec, v_old.req_burst, v_old.max_msgs_per_sec, v_old.msgs_burst,
             v_old.max_bytes_per_sec, v_old.bytes_burst) WHERE id = v_id;

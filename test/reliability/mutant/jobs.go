@@ -3,7 +3,7 @@ package mutant
 const (
 	extend    = "migrations/broker/routines/extend.sql"
 	spansPush = "migrations/broker/routines/spans_push.sql"
-	spansAck  = "migrations/broker/routines/spans_ack.sql"
+	spansAck  = "migrations/broker/routines/spans_ack_steps.sql"
 )
 
 // jobMutants break the leases and acks of unordered queues.
@@ -22,7 +22,7 @@ var jobMutants = []Mutant{
 	},
 	{
 		"unordered: a failure returns the completed jobs of its batch",
-		edit(spansAck, "greatest(v_keep, lag(", "greatest(s.first_offset, lag("),
+		edit(spansAck, "greatest(p_keep, lag(", "greatest(s.first_offset, lag("),
 		caughtBy("W12", "J3").
 			andTest("./broker/store", "TestJobsCompletedAfterAFailureInTheirBatchDoNotReturn"),
 	},
