@@ -73,7 +73,7 @@ func (s *Store) commit(ctx context.Context, op, sql string, args, dest []any) er
 	return pg.Error(op, pg.Confirmed(conn.Conn(), err))
 }
 
-// errOtherLife says that the database is not the one any more in which the ids at hand were looked up.
+// errOtherIncarnation reports that the database has restarted, failed over or been restored since the caller looked up its ids.
 func errOtherIncarnation(op string) error {
 	e := wire.Wrap(wire.DatabaseUnavailable, fmt.Errorf("%s: the ids predate a database restart, failover or restore", op))
 	e.Detail, e.RetryAfter, e.Outcome = "the database restarted or failed over during the push", time.Second, wire.OutcomeNone
