@@ -134,7 +134,7 @@ var keyColumns = func() (columns []string) {
 const leadingLimits = 15
 
 var sqlPlans = "SELECT code, name, cell_class, active, " + strings.Join(limitColumns[:leadingLimits], ", ") +
-	", unbounded_retention, monthly_basis, features, modes, " + strings.Join(limitColumns[leadingLimits:], ", ") +
+	", unbounded_retention, monthly_basis, features, modes, " + strings.Join(limitColumns[leadingLimits:firstLaterLimit], ", ") +
 	" FROM queengate.plans"
 
 // scanTargets returns a pointer to the field of each of limitColumns.

@@ -100,11 +100,12 @@ func (r rawRows) replace(ch *changes, found rawRows) rawRows {
 	return next
 }
 
-// grants lists the statements whose new rows can only add rights. A new row of any other statement, such as a revocation, is
+// grants lists the statements whose new rows remove no rights. A new row of any other statement, such as a revocation, is
 // assumed to remove some.
 var grants = map[string]bool{
 	sqlTenants: true, sqlCells: true, sqlPlans: true, sqlClusters: true, sqlOperators: true, sqlRoles: true, sqlKeys: true,
 	sqlDomains: true, sqlRestrictedKeys: true, sqlCellDatabases: true, sqlIssuerExtras: true,
+	sqlLaterPlanLimits: true, sqlStorageBlocks: true, sqlKeyByteRates: true,
 }
 
 // difference is the result of comparing two versions of the rows.

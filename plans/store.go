@@ -113,12 +113,12 @@ const (
 	sqlTenants  = `SELECT id, slug, status, time_zone, delete_at FROM queengate.tenants`
 	sqlCells    = `SELECT slug, base_url, status FROM queengate.cells`
 	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
-	unbounded_retention, monthly_basis, modes, cors_origins, delete_at, storage_block_limit
+	unbounded_retention, monthly_basis, modes, cors_origins, delete_at
 	FROM queengate.clusters`
 	sqlOperators = `SELECT id FROM (SELECT id FROM queengate.users WHERE is_operator) AS operators`
 	sqlRoles     = `SELECT user_id, cluster_id, role FROM queengate.cluster_roles`
 	sqlKeys      = `SELECT id, cluster_id, hash, public_id, name, scopes, not_before, expires_at, allowed_cidrs,
-	max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, coalesce(limited_as, id), max_bytes_per_sec, bytes_burst
+	max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, coalesce(limited_as, id)
 	FROM (SELECT * FROM queengate.api_keys WHERE revoked_at IS NULL) AS live`
 	sqlRevoked = `SELECT jti, expires_at FROM queengate.revoked_tokens`
 	sqlIssuers = `SELECT id, tenant_id, name, issuer, coalesce(jwks_url, ''), audience, algorithms, rules
@@ -152,10 +152,13 @@ func newQueries(ch *changes) (*catalogue, queryList) {
 	queue(&b, ch, sqlCells, "cell", "slug", ch.cells, c.scanCell)
 	queue(&b, ch, sqlCellDatabases, "cell", "slug", ch.cells, c.scanCellDatabase)
 	queue(&b, ch, sqlPlans, "plan", "code", ch.plans, c.scanPlan)
+	queue(&b, ch, sqlLaterPlanLimits, "plan", "code", ch.plans, c.scanLaterPlanLimits)
 	queue(&b, ch, sqlClusters, "cluster", "id", ch.clusters, c.scanCluster)
+	queue(&b, ch, sqlStorageBlocks, "cluster", "id", ch.clusters, c.scanStorageBlock)
 	queue(&b, ch, sqlOperators, "user", "id", ch.users, c.scanOperator)
 	queue(&b, ch, sqlRoles, "role", "user_id", ch.roles, c.scanRole)
 	queue(&b, ch, sqlKeys, "key", "id", ch.keys, c.scanKey)
+	queue(&b, ch, sqlKeyByteRates, "key", "id", ch.keys, c.scanKeyByteRate)
 	queue(&b, ch, sqlRestrictedKeys, "key", "id", ch.keys, c.scanRestrictedKey)
 	queue(&b, ch, sqlRevoked, "session", "jti", ch.sessions, c.scanRevoked)
 	queue(&b, ch, sqlIssuers, "issuer", "id", ch.issuers, c.scanIssuer)
@@ -241,7 +244,7 @@ func (c *catalogue) scanPlan(rows pgx.Rows) error {
 	l := &p.Limits
 	limits := l.scanTargets()
 	err := rows.Scan(slices.Concat([]any{&p.Code, &p.Name, &p.CellClass, &p.Active}, limits[:leadingLimits],
-		[]any{&unbounded, &basis, &features, &modes}, limits[leadingLimits:])...)
+		[]any{&unbounded, &basis, &features, &modes}, limits[leadingLimits:firstLaterLimit])...)
 	if err != nil {
 		return err
 	}
@@ -264,7 +267,7 @@ func (c *catalogue) scanCluster(rows pgx.Rows) error {
 	var unbounded, basis *string
 	var deleteAt *time.Time
 	err := rows.Scan(&id, &r.slug, &r.tenant, &r.brokerTenant, &r.cell, &r.spread, &r.plan, &status, &overrides,
-		&unbounded, &basis, &modes, &r.corsOrigins, &deleteAt, &r.storageBlock)
+		&unbounded, &basis, &modes, &r.corsOrigins, &deleteAt)
 	if err != nil {
 		return err
 	}
@@ -315,9 +318,9 @@ func (c *catalogue) scanKey(rows pgx.Rows) error {
 	var notBefore, expiresAt *time.Time
 	var cidrs []netip.Prefix
 	k := r.key
-	var rates [6]*float64 // of keyColumns
+	var rates [6]*float64 // of keyColumns; scanKeyByteRate reads the last two
 	err := rows.Scan(&k.ID, &r.cluster, &hash, &k.PublicID, &k.Name, &scopes, &notBefore, &expiresAt, &cidrs,
-		&rates[0], &rates[1], &rates[2], &rates[3], &k.LimitedAs, &rates[4], &rates[5])
+		&rates[0], &rates[1], &rates[2], &rates[3], &k.LimitedAs)
 	if err != nil {
 		return err
 	}
