@@ -28,7 +28,7 @@ func (c *catalogue) scanLaterPlanLimits(rows pgx.Rows) error {
 	scanInto := func(l *Limits) error {
 		return rows.Scan(slices.Concat([]any{&code}, l.scanTargets()[firstLaterLimit:])...)
 	}
-	if err := scanInto(new(Limits)); err != nil || c.plans[code] == nil { // this finds the plan
+	if err := scanInto(new(Limits)); err != nil || c.plans[code] == nil { // the first scan only reads the code
 		return err
 	}
 	return scanInto(&c.plans[code].Limits)

@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// cohortWait is how long a request may wait for each other request that joins it. A longer wait shows that other work fills the
-	// scheduler's queue, such as handshakes or scans of large bodies.
+	// A wait is a miss if it took cohortWait or more for each request that joined. Then nobody joined, or other work filled the
+	// scheduler's queue, such as handshakes or scans of large bodies. This does not limit a single wait.
 	cohortWait = 200 * time.Microsecond
 
-	// After cohortMisses waits in a row that did not pay, cohortPause requests pass without waiting.
+	// After cohortMisses misses in a row, cohortPause requests pass without waiting.
 	cohortMisses = 16
 	cohortPause  = 64
 )
 
-// A cohort makes the requests of a busy gateway run one part of their path in a row, while its code is in the CPU's caches. The
-// whole path is too long for those caches. See docs/design/gateway.md#cpu-time. Safe for concurrent use.
+// A cohort makes the requests of a busy gateway run one part of their path in a row, while its code is in the CPU's caches.
+// See docs/design/gateway.md#cpu-time. Safe for concurrent use.
 type cohort struct {
 	arrivals    atomic.Int64
 	misses      atomic.Int64 // in a row
